@@ -28,6 +28,7 @@ from wherry.explain.deletion import pods_using_pvc
 from wherry.explain.fix import Remedy
 from wherry.explain.foreign.events import sort_by_relevance, unresolved_warnings
 from wherry.explain.foreign.evidence_rules import apply_evidence_rules
+from wherry.explain.other_copies import find_other_copies
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import Event, Pod
 
@@ -56,10 +57,14 @@ def explain_claim(claim: PersistentVolumeClaim, reader: CachedReader) -> Answer:
     about = Ref.of(PERSISTENT_VOLUME_CLAIM, claim.metadata)
     name = claim.spec.volume_name
     if claim.status.phase == "Lost":
-        helps = "recreate the volume; only if its data is lost, delete the PVC and create a new one"
+        copies = find_other_copies(claim.metadata, reader)
+        helps = "recreate the volume. If its data is lost, "
+        if copies.ways:
+            helps += "delete the PVC and its pod, and "
+        helps += copies.advice(claim.metadata, "delete the PVC and create a new one")
         answer = Answer(about, BROKEN, "VolumeLost", f"has lost its volume {name}", helps)
     elif claim.status.phase == "Bound":
-        answer = _explain_bound_claim(about, name, reader)
+        answer = _explain_bound_claim(about, claim, reader)
         asked = claim.spec.resources.requests.get("storage")
         size = claim.status.capacity.get("storage")
         if answer.state == FINE and asked and size and parse_quantity(asked) > parse_quantity(size):
@@ -75,7 +80,8 @@ def explain_claim(claim: PersistentVolumeClaim, reader: CachedReader) -> Answer:
     return apply_evidence_rules(replace(answer, details=event_table(events)), reader)
 
 
-def _explain_bound_claim(about: Ref, name: str, reader: CachedReader) -> Answer:
+def _explain_bound_claim(about: Ref, claim: PersistentVolumeClaim, reader: CachedReader) -> Answer:
+    name = claim.spec.volume_name
     with suppress(ForbiddenError):
         volume = reader.get_object(PERSISTENT_VOLUME, PersistentVolume, name)
         wanted = volume.spec.node_affinity.required if volume else None
@@ -91,12 +97,14 @@ def _explain_bound_claim(about: Ref, name: str, reader: CachedReader) -> Answer:
                 for e in (*term.match_expressions, *term.match_fields)
             )
             said = ", ".join(f"{e.key} {e.operator} {'|'.join(e.values)}".strip() for e in terms)
+            copies = find_other_copies(claim.metadata, reader)
+            instead = copies.advice(claim.metadata, "delete the PVC and then its pod")
             return Answer(
                 about,
                 BROKEN,
                 "VolumeNodeNotFound",
                 f"is bound to {ref}, whose nodeAffinity ({said}) matches no node",
-                "bring that node back. If its data is lost, delete the PVC and then its pod",
+                f"bring that node back. If its data is lost, {instead}",
                 culprit=ref,
             )
     return Answer(about, FINE, "Bound", f"is bound to volume {name}")

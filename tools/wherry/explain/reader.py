@@ -26,7 +26,15 @@ from wherry.explain.views import Event
 V = TypeVar("V", bound=View)
 T = TypeVar("T")
 Source = Literal[
-    "output", "recent output", "sockets", "change", "connection", "requests", "files", "releases"
+    "output",
+    "recent output",
+    "sockets",
+    "change",
+    "connection",
+    "requests",
+    "files",
+    "releases",
+    "kept",
 ]
 MAX_REQUESTS: Final = 100
 """The most requests to each source of evidence, so that a survey of thousands of problems ends."""
@@ -53,6 +61,7 @@ _REFUSALS: Final[Mapping[Source, str]] = {
 _ONLY_WHERRY: Final[Mapping[Source, str]] = {
     "sockets": "where pods listen",
     "files": "where pods write",
+    "kept": "the files that nodes keep",
     "change": "recent changes",
     "connection": "a real connection",
 }

@@ -71,7 +71,8 @@ class DeletedClaim:
         deleted_volume: Otherwise that volume's last version.
         kept: The files that its node has kept.
         unchecked: Which place could not be looked at, with the remedy.
-        other_files: What its node has of other PVCs of its name, or of earlier times.
+        other_files: What the nodes have of other PVCs of its name, or of earlier times.
+        namespace_uid: That of its namespace now, if `other_files` were looked for.
         erasure: The Event that says why the node has erased its files.
     """
 
@@ -81,6 +82,7 @@ class DeletedClaim:
     kept: KeptVolume | None = None
     unchecked: str = ""
     other_files: Sequence[KeptVolume] = ()
+    namespace_uid: str = ""
     erasure: str = ""
 
 
@@ -151,6 +153,14 @@ def _describe_loss(ref: Ref, found: DeletedClaim, unusable: str) -> str:
     text = f"{unusable or cause}, and it has no backup"
     if found.other_files:
         text += f". 'wherry volume list --kept -n {ref.namespace}' shows other files of that name"
+    if own := [each for each in found.other_files if each.claim_uid == uid_of(found.claim)]:
+        newest = max(own, key=lambda each: each.deleted_at)
+        text += (
+            f". For its own files of {format_time(newest.deleted_at)}: wherry volume restore "
+            f"{ref.name} -n {ref.namespace} --kept --replace --id {newest.id}"
+        )
+        if newest.namespace_uid != found.namespace_uid:
+            text += " --other-namespace"
     return text
 
 

@@ -185,7 +185,22 @@ def order_after_data(plan: UndoPlan) -> None:
             absent.append(ref)
     for index, step in enumerate(plan.steps if absent else ()):
         needs = tuple(ref for ref in absent if step.ref in state.makers.get(ref, {}))
-        plan.steps[index] = replace(step, needs=needs, notes=(*step.notes, *_set_notes(plan, step)))
+        notes = _set_notes(plan, step)
+        if notes and _set_members(plan, step):
+            whole = f"wherry volume restore {step.ref.name} -n {step.ref.namespace}"
+            others = f"{step.risk.reason}; " if step.risk else ""
+            risk = Risk(Consent.PARTIAL_SETS, f"{others}{notes[0]}. For the whole set: {whole}")
+            plan.steps[index] = replace(step, needs=needs, risk=risk)
+        else:
+            plan.steps[index] = replace(step, needs=needs, notes=(*step.notes, *notes))
+
+
+def _set_members(plan: UndoPlan, step: UndoStep) -> set[str]:
+    """Return the PVCs that were saved together with a step's PVC, and get no backup."""
+    claim = plan.situation.claims[step.ref].claim
+    names = set(annotations_of(claim).get(backup.SET, "").split(",")) - {""}
+    near = (each for each in plan.steps if each.ref.namespace == step.ref.namespace)
+    return names - {each.ref.name for each in near if isinstance(each.data, BackupSource)}
 
 
 def _set_notes(plan: UndoPlan, step: UndoStep) -> tuple[str, ...]:
@@ -194,13 +209,12 @@ def _set_notes(plan: UndoPlan, step: UndoStep) -> tuple[str, ...]:
     ref = step.ref
     if not isinstance(step.data, BackupSource):
         return ()
-    names = set(annotations_of(state.claims[ref].claim).get(backup.SET, "").split(",")) - {""}
+    names = _set_members(plan, step)
     for each in plan.steps:
-        if each.data and each.ref.namespace == ref.namespace:
-            if isinstance(each.data, BackupSource):
-                names.discard(each.ref.name)
-            elif state.makers[each.ref].keys() & state.makers[ref].keys():
-                names.add(each.ref.name)
+        is_newer = each.data and not isinstance(each.data, BackupSource)
+        is_near = is_newer and each.ref.namespace == ref.namespace
+        if is_near and state.makers[each.ref].keys() & state.makers[ref].keys():
+            names.add(each.ref.name)
     if not names:
         return ()
     return (

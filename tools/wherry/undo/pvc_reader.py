@@ -104,7 +104,7 @@ class ClaimReader:
                 found.kept = pvc_data_source.last_files(found, everything)
         if found.kept is not None:
             return
-        found.other_files = [e for e in listed if e.claim == ref.name and not e.restored_into]
+        await self._read_other_files(ref, found, node)
         if node in self._silent_nodes:
             found.unchecked = (
                 f"node {node} may have its files, but cannot be asked ({self._silent_nodes[node]}; "
@@ -113,6 +113,22 @@ class ClaimReader:
         elif found.deleted_volume:
             with suppress(ForbiddenError):
                 await self._read_why_not_kept(found, found.deleted_volume, node)
+
+    async def _read_other_files(self, ref: Ref, found: DeletedClaim, home: str) -> None:
+        """Ask all nodes, since a move has left older files on another one."""
+        nodes = {home}
+        with suppress(ForbiddenError):
+            nodes.update(await self._keeping_nodes())
+        listed = [e for node in sorted(nodes) for e in await self._list_kept(ref.namespace, node)]
+        found.other_files = [e for e in listed if e.claim == ref.name and not e.restored_into]
+        with suppress(ForbiddenError):
+            namespace = await self._reader.get(Ref(k.NAMESPACE, ref.namespace))
+            found.namespace_uid = uid_of(namespace) if namespace else ""
+
+    async def _keeping_nodes(self) -> list[str]:
+        nodes = (await self._reader.objects(k.NODE, "")).items()
+        keeping = ((ref, obj) for ref, obj in nodes if SUPPORTED in annotations_of(obj))
+        return [ref.name for ref, obj in keeping if is_ready(ref.kind, obj)]
 
     async def _read_why_not_kept(self, found: DeletedClaim, volume: Json, node: str) -> None:
         if await self._reader.get(Ref(k.NODE, node)) is None:
@@ -212,9 +228,7 @@ class ClaimReader:
             listed = await self._list_kept(namespace, node)
             names.update([each.claim for each in listed if each.may_return])
 
-        nodes = (await self._reader.objects(k.NODE, "")).items()
-        keeping = ((ref, obj) for ref, obj in nodes if SUPPORTED in annotations_of(obj))
-        await run_concurrently((ref.name for ref, obj in keeping if is_ready(ref.kind, obj)), ask)
+        await run_concurrently(await self._keeping_nodes(), ask)
         return {Ref(k.PERSISTENT_VOLUME_CLAIM, name, namespace) for name in names}
 
     async def _read_other_copies(self, ref: Ref) -> None:

@@ -31,6 +31,7 @@ from wherry.undo.user_written_fields import (
 
 RISKS: Final = {
     Consent.ACCESS: "Access is restored, or a protection is removed",
+    Consent.PARTIAL_SETS: "A database gets files of different times",
     Consent.EMPTY_VOLUMES: "Pods start on empty volumes",
     Consent.DELETE_VOLUMES: "A controller then deletes volumes",
     Consent.REPLACE_DATA: "Former files or passwords take the place of the present ones",

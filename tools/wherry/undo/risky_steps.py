@@ -34,6 +34,7 @@ class Consent(StrEnum):
     EMPTY_VOLUMES = "empty-volumes"
     DELETE_VOLUMES = "delete-volumes"
     REPLACE_DATA = "replace-data"
+    PARTIAL_SETS = "partial-sets"
 
 
 @dataclass(frozen=True, slots=True)

@@ -193,6 +193,8 @@ class KeptVolumeRequest:
             await self._patch_volume(announced, volume_move_patch(volume, place))
         done = await self._instruct_agent(kept.node, action="restore", id=kept.id, **target)
         old = f"{path} on node {home}" if left.old_directory else ""
+        if old and await self._get_raw(kinds.NODE, home) is None:
+            old += ", if that node ever returns to the cluster"
         return KeptReply(volumes=left.volumes + done.volumes, old_directory=old)
 
     async def _claim_and_volume(self) -> tuple[ObjectMeta, PersistentVolume]:

@@ -9,8 +9,9 @@ from typing import Final
 import msgspec
 
 from wherry.api import kinds as k
+from wherry.api import local_path
 from wherry.api.history import Change
-from wherry.api.objects import Service
+from wherry.api.objects import Meta, Service
 from wherry.control.explanation import Ref
 from wherry.explain.answer import Answer, Evidence
 from wherry.explain.observe.change_history import (
@@ -44,6 +45,11 @@ def last_changes(answer: Answer, reader: CachedReader) -> Iterator[Evidence | Un
     if not ref.uid and answer.reason in ("NotFound", "StorageClassNotFound"):
         yield from _deletion_evidence(ref, reader)
         return
+    if answer.reason == "VolumeNodeNotFound":  # the move that took it there is not the cause
+        volume = reader.get_if_permitted(k.PERSISTENT_VOLUME, Meta, ref.name)
+        if volume and (node := local_path.owner(volume.metadata.annotations)):
+            yield from _deletion_evidence(Ref(k.NODE, node), reader)
+            return
     if answer.reason == "SelectorMatchesNoPod" and ref.kind == k.SERVICE:
         yield from _deleted_pods_evidence(ref, reader)
     above = owner_chain(ref, reader) if ref.kind == k.POD else []

@@ -1,0 +1,98 @@
+"""Finds other copies of a PVC's files, before `wherry why` advises giving them up.
+
+Pure but for its reader.
+"""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from urllib.parse import quote, urlencode
+
+import msgspec
+
+from wherry.api.errors import ForbiddenError
+from wherry.api.kinds import POD
+from wherry.api.log_search import ALL_PODS
+from wherry.api.objects import ObjectMeta
+from wherry.api.times import format_time
+from wherry.api.volumes import backup
+from wherry.api.volumes.kept import KeptReply, KeptVolume
+from wherry.explain.deletion import pods_using_pvc
+from wherry.explain.reader import CachedReader, UnavailableEvidence
+
+
+@dataclass(frozen=True, slots=True)
+class OtherCopies:
+    """What could replace a PVC's lost files.
+
+    Attributes:
+        ways: Each names a copy and the command that restores it, the newest copy first.
+        is_complete: Every node has answered.
+    """
+
+    ways: Sequence[str]
+    is_complete: bool
+
+    def advice(self, claim: ObjectMeta, last_resort: str) -> str:
+        """Continue "If its data is lost, "; `last_resort` gives the data up."""
+        if self.ways:
+            return f"restore {'; or '.join(self.ways)}"
+        if self.is_complete:
+            return f"no node keeps other files of it and it has no backup, so {last_resort}"
+        listing = f"wherry volume list --kept -n {claim.namespace}"
+        return f"look for other files of it with '{listing}'. Without any, {last_resort}"
+
+
+def find_other_copies(claim: ObjectMeta, reader: CachedReader) -> OtherCopies:
+    """Ask the nodes for their files of a PVC, and read the time of its last backup."""
+    kept, is_complete = _list_kept(claim.namespace, reader)
+    found = []
+    own = [each for each in kept if each.claim == claim.name and not each.restored_into]
+    if own:
+        newest = max(own, key=lambda each: (each.claim_uid == claim.uid, each.deleted_at))
+        command = _kept_restore_command(claim, newest, kept, reader)
+        what = f"the files that node {newest.node} keeps since {format_time(newest.deleted_at)}"
+        found.append((newest.deleted_at, f"{what}: {command}"))
+    notes = backup.own_annotations(claim)
+    if saved_at := backup.time_of(notes.get(backup.LAST)):
+        named = f"{claim.name} -n {claim.namespace}"
+        way = f"its backup of {format_time(saved_at)}: wherry volume restore {named}"
+        if backup.has_only_dumps(claim):
+            way += f" --empty, and load the dump that 'wherry volume dump {named} FOLDER' fetches"
+        found.append((saved_at, way))
+    return OtherCopies([way for _, way in sorted(found, reverse=True)], is_complete)
+
+
+def _kept_restore_command(
+    claim: ObjectMeta, chosen: KeptVolume, kept: Sequence[KeptVolume], reader: CachedReader
+) -> str:
+    """Name the PVC's whole set, if that node has files of each."""
+    names = set(backup.own_annotations(claim).get(backup.SET, "").split(","))
+    with suppress(ForbiddenError):
+        for pod in pods_using_pvc(claim, reader):
+            names.update(each.claim_name(pod.metadata) for each in pod.spec.volumes)
+    others = sorted(names - {"", claim.name})
+    near = [each for each in kept if each.node == chosen.node and not each.restored_into]
+    newest = {each.claim: each for each in sorted(near, key=lambda each: each.deleted_at)}
+    is_whole = all(name in newest for name in others)
+    entries = [chosen, *(newest[name] for name in others if is_whole)]
+    words = [each.claim for each in entries]
+    words += ["-n", claim.namespace, "--kept", "--replace"]
+    words += [f"--id {each.id}" for each in entries]
+    return f"wherry volume restore {' '.join(words)}{'' if is_whole else ' --only'}"
+
+
+def _list_kept(namespace: str, reader: CachedReader) -> tuple[list[KeptVolume], bool]:
+    def ask(**query: str) -> KeptReply | None:
+        path = f"{POD.path(quote(namespace, safe=''), ALL_PODS, 'exec')}?{urlencode(query)}"
+        node = query.get("node", "")
+        raw = reader.request_evidence("kept", "POST", path, namespace=namespace, node=node)
+        with suppress(msgspec.DecodeError):
+            if not isinstance(raw, UnavailableEvidence):
+                return msgspec.json.decode(raw, type=KeptReply)
+        return None
+
+    if reader.is_past or (nodes := ask(kept="nodes")) is None:
+        return [], False
+    replies = [ask(kept="list", node=name) for name in nodes.nodes]
+    return [each for reply in replies if reply for each in reply.volumes], None not in replies
