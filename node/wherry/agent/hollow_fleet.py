@@ -41,6 +41,7 @@ from wherry.agent.storage.kept.flags import DEFAULT_KEEP_S
 from wherry.agent.storage.kept.volumes import KeptVolumes
 from wherry.agent.storage.lost_volumes import KnownMountPoints, LostVolumeGuard
 from wherry.agent.storage.mark_writer import MarkWriter
+from wherry.agent.storage.moved_directories import MovedDirectories
 from wherry.agent.storage.volume_io_threads import VolumeThreads
 from wherry.api.clock import Clock
 from wherry.api.kinds import NODE, POD
@@ -298,7 +299,8 @@ def _volume_guards(
     for node in config.nodes:
         kept = KeptVolumes(node.name, root / node.name, keep_s, event, clock, rng, threads)
         survey = DirectorySurvey(api, LocalPathDirectories(kept), None)
-        guards[node.name] = LostVolumeGuard(api, survey, disks)
+        moved = MovedDirectories(root / ".handles", kept.root)
+        guards[node.name] = LostVolumeGuard(api, survey, disks, moved)
     return guards
 
 

@@ -26,6 +26,7 @@ The safety of a volume's files:
     kept/                    keeps the files of deleted local-path volumes
     lost_volumes             keeps a pod from starting on a volume that has lost its files
     lost_volume_message      tells the PVC's owner why, and what to do
+    moved_directories        finds the directory of a volume that somebody has moved
     mark_writer              marks the directories that a move or a restore has superseded
     volume_import            receives files in a staging directory, and renames them into place
 

@@ -20,6 +20,7 @@ class Loss:
     Attributes:
         state: Its directory is "missing" or "empty".
         unmounted_disk: The mount point above `path` whose disk is absent.
+        moved_to: Where the node has found the missing directory.
         copies: Other files on the node that the PVC could get.
     """
 
@@ -32,6 +33,7 @@ class Loss:
     has_backup: bool
     unmounted_disk: Path | None
     copies: Sequence[KeptVolume]
+    moved_to: Path | None = None
 
     @property
     def is_allowed(self) -> bool:
@@ -40,7 +42,8 @@ class Loss:
     @property
     def is_gone(self) -> bool:
         """Whether there is good reason to think that the directory will not return."""
-        return self.state == "missing" and self.is_local_path and not self.unmounted_disk
+        may_return = self.unmounted_disk or self.moved_to
+        return self.state == "missing" and self.is_local_path and not may_return
 
     @property
     def named(self) -> str:
@@ -56,7 +59,7 @@ def needs_backup_add_on(loss: Loss) -> bool:
     if not loss.has_backup:
         return False
     if backup.has_only_dumps(loss.claim):
-        return loss.is_allowed or not loss.unmounted_disk
+        return loss.is_allowed or not (loss.unmounted_disk or loss.moved_to)
     return loss.is_gone and not loss.is_allowed
 
 
@@ -64,20 +67,25 @@ def describe_loss(loss: Loss) -> str:
     """Return the message of the Event FailedMount."""
     without = f"kubectl annotate --overwrite pvc {loss.named} {backup.ALLOW_EMPTY}=true"
     head = f"{loss.path} is {loss.state}"
-    mount = f"mount the disk at {loss.unmounted_disk}"
+    way_back = ""
+    if loss.unmounted_disk:
+        way_back = f"mount the disk at {loss.unmounted_disk}"
+    elif loss.moved_to:
+        way_back = f"it was moved to {loss.moved_to} on node {loss.node}, so bring it back"
     if loss.has_backup:
         remedy = _backup_remedy(loss)
-        if loss.unmounted_disk:
-            remedy = f"{mount}. If that is lost for good: {remedy}"
+        if way_back:
+            remedy = f"{way_back}. If that is lost for good: {remedy}"
         head += f", and PVC {loss.claim.name} has a backup: {remedy}"
         if backup.has_only_dumps(loss.claim) and loss.is_local_path:
             without = f"wherry volume restore {loss.named} --empty"
-    elif loss.unmounted_disk:
-        head += f": {mount}"
+    elif way_back:
+        head += f": {way_back}"
     else:
         head += f" on node {loss.node}, where PVC {loss.claim.name} had its files. It has no backup"
         if not loss.copies:
-            head += ", and this node keeps no other files of it"
+            listing = f"wherry volume list --kept -n {loss.claim.namespace}"
+            head += f", and this node keeps no other files of it; '{listing}' asks all nodes"
     return ". ".join([head, *_describe_copies(loss), f"To start without the files: {without}"])
 
 

@@ -4,7 +4,8 @@ A database that finds an empty directory initialises itself, and the next backup
 if the directory of a used local-path volume is missing:
 
     1. its own files come back, if the node has them (`drivers/local_path_survey.py`)
-    2. or the add-on `backup` refills it (`wherry.api.volumes.backup`)
+    2. or the add-on `backup` refills it (`wherry.api.volumes.backup`), unless the directory was
+       only moved (`moved_directories.py`)
     3. or the pod waits, and its Event says what else there is (`lost_volume_message.py`)
 
 An empty directory may be all that a program has left. Its pod waits only if the volume has a
@@ -29,6 +30,7 @@ import orjson
 from wherry.agent.storage.directory_tree import is_mount
 from wherry.agent.storage.drivers.local_path_survey import DirectorySurvey
 from wherry.agent.storage.lost_volume_message import Loss, describe_loss, needs_backup_add_on
+from wherry.agent.storage.moved_directories import MovedDirectories
 from wherry.agent.storage.projection import MountError
 from wherry.api import local_path
 from wherry.api.errors import WherryError
@@ -95,8 +97,11 @@ def _ancestors(path: Path) -> list[Path]:
 class LostVolumeGuard:
     """Applies the rule to the volumes of one node."""
 
-    def __init__(self, api: Api, survey: DirectorySurvey, disks: KnownMountPoints) -> None:
+    def __init__(
+        self, api: Api, survey: DirectorySurvey, disks: KnownMountPoints, moved: MovedDirectories
+    ) -> None:
         self._api = api
+        self._moved = moved
         self.survey = survey
         self._disks = disks
         self._directories = survey.directories
@@ -116,6 +121,7 @@ class LostVolumeGuard:
         if self._directories.owns(volume) and not await self._threads.call(path, path.exists):
             await self._threads.call(path, self._directories.make, volume)
             await self._kept.note_owner(volume, is_new=True)
+            await self._threads.call(path, self._moved.remember, path)
             self.survey.look_for_new()  # which repeats the report if this one fails
             await self.survey.report_used(volume)
 
@@ -134,6 +140,7 @@ class LostVolumeGuard:
         if (state := await self._threads.call(path, _content_state, path)) == "filled":
             if self._directories.owns(volume):
                 await self._kept.note_owner(volume)
+                await self._threads.call(path, self._moved.remember, path)
             return
         if state == "half restored":
             restore = f"wherry volume restore {ref.name} -n {ref.namespace}"
@@ -215,6 +222,7 @@ class LostVolumeGuard:
             is_local_path=is_own,
             has_backup=has_backup,
             unmounted_disk=disk,
+            moved_to=await self._threads.call(path, self._moved.find, path) if is_gone else None,
             copies=await self._find_copies(volume, ref) if is_own else (),
         )
 

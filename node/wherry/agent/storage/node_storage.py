@@ -27,6 +27,7 @@ from wherry.agent.storage.kept.volumes import KeptVolumes
 from wherry.agent.storage.lost_volumes import KnownMountPoints, LostVolumeGuard
 from wherry.agent.storage.mark_writer import MarkWriter
 from wherry.agent.storage.mounts import Mounter
+from wherry.agent.storage.moved_directories import MovedDirectories
 from wherry.agent.storage.pod_volume_directories import Volumes
 from wherry.agent.storage.projection import MountError
 from wherry.agent.storage.tokens import TokenSource
@@ -103,7 +104,8 @@ class NodeStorage(PodPlugin):
         self.directories = directories = LocalPathDirectories(self.kept)
         survey = DirectorySurvey(api, directories, root / "pods")
         nodes.add_relist_listener(lambda _: survey.look_again())
-        self.guard = LostVolumeGuard(api, survey, KnownMountPoints(root / "volume-disks"))
+        moved = MovedDirectories(root / "volume-handles", self.local_path_dir)
+        self.guard = LostVolumeGuard(api, survey, KnownMountPoints(root / "volume-disks"), moved)
         self._reclaimer = Reclaimer(api, nodes, [node], {node: directories}, rng)
         self.mark_writer = MarkWriter(api, nodes, {node: self.guard})
         self._expansion = expansion = VolumeExpander(api, node, clock, self._record_pod_event)
