@@ -15,6 +15,7 @@ import msgspec
 import pytest
 
 from support import ROOT
+from support.clusters.gitops import application
 from support.clusters.hollow import HollowCluster, hollow_cluster
 from support.clusters.kept import (
     claim,
@@ -431,3 +432,16 @@ def test_a_restore_waits_for_the_job_that_fills_the_new_pvc(shop: Shop) -> None:
         ),
     )
     assert (read_rows(shop, "data"), shop.get("job/initdb")) == ("old", None)
+
+
+def test_kept_files_replace_a_part_of_a_set_only_on_request(shop: Shop) -> None:
+    kept = lose(shop, "data")
+    fill(shop, "data", A, "new")
+    fill(shop, "wal", A, "new")
+    shop.apply(application("db", "data", "wal"))
+    until(lambda: running_on(shop), "the pod")
+    command = f"restore data --kept --replace --id {kept.id}"
+    assert "forms a set with wal" in volume(shop, command, code=2)
+    assert read_rows(shop, "data") == "new"
+    volume(shop, f"{command} --only")
+    assert read_rows(shop, "data") == "old"

@@ -2,22 +2,47 @@
 promises.
 """
 
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
 
-from support.lost_rows.batch import play
+from support.lost_rows.batch import Plot, play
 
 AT_ONCE = 15
 
 
-def assert_no_row_is_lost(seeds: range, home: Path) -> None:
-    failures = play(seeds, home)
+def assert_no_row_is_lost(
+    seeds: Sequence[int], home: Path, plots: dict[int, Plot] | None = None
+) -> None:
+    failures = play(seeds, home, plots)
     assert not failures, "\n".join(f"=== story {seed}\n{text}" for seed, text in failures.items())
 
 
 def test_a_few_stories_lose_no_row(tmp_path):
     assert_no_row_is_lost(range(4), tmp_path)
+
+
+def test_a_restored_store_never_starts_a_pod_on_superseded_files(tmp_path):
+    """A seed that leaves 2 when divided by 3 has a set; an even one has an operator that owns."""
+    plots = {
+        1: Plot(between=["move"]),
+        3: Plot(between=["delete_database", "undo", "move"]),
+        4: Plot(["delete_database", "apply"], ["undo", "expect_the_undone_rows"]),
+        2: Plot(between=["move", "move"]),
+        5: Plot(between=["restore", "erase_old_directories"]),
+        8: Plot(between=["move", "delete_and_take_kept_files", "move"]),
+    }
+    assert_no_row_is_lost(list(plots), tmp_path, plots)
+
+
+def test_a_restore_takes_the_whole_set_or_says_what_to_run(tmp_path):
+    plots = {
+        2: Plot(between=["restore"]),
+        5: Plot(between=["restore_by_the_advice_for_a_part"]),
+        8: Plot(between=["restore_by_the_advice_for_two_claims"]),
+    }
+    assert_no_row_is_lost(list(plots), tmp_path, plots)
 
 
 @pytest.mark.release

@@ -233,8 +233,9 @@ def test_restore_without_images_does_not_wait_and_reports_a_dump(
     node.destroy()
     spare = here.boot(SPARE)
     recovery_file_for(spare, recovery)
-    assert "run this command again with --registry-mirror" in refused(spare)
-    said = spare.install(*FROM_THE_FILE)
+    lost = re.search(r"If they are lost for good, add: (.*?)\. ", refused(spare))[1].split()
+    assert "run this command again with --registry-mirror" in refused(spare, *lost)
+    said = spare.install(*FROM_THE_FILE, *lost)
     owner.use(spare)
     assert owner.in_photos("cat /uploads/file") == "saved\n"
     assert "dumped/uploads has lost its files" in spare.attempt("wherry", "status").stdout

@@ -6,9 +6,10 @@ They share only the saving and restoring of its store.
 import asyncio
 import threading
 import traceback
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass
 from importlib.resources import files
 from pathlib import Path
 from random import Random
@@ -59,7 +60,17 @@ def _define_backup_tasks(cluster: HollowCluster) -> None:
         assert rest.send("POST", CUSTOM_RESOURCE_DEFINITION, "", yaml.safe_load(text))
 
 
-def play(seeds: Sequence[int], home: Path) -> dict[int, str]:
+@dataclass(frozen=True)
+class Plot:
+    """Steps by name, in the place of random ones: before the snapshot, and before its restore."""
+
+    before: Sequence[str] = ()
+    between: Sequence[str] = ()
+
+
+def play(
+    seeds: Sequence[int], home: Path, plots: Mapping[int, Plot] | None = None
+) -> dict[int, str]:
     """Play a story for each seed; return the transcript of each that has broken a promise."""
     port = first_port()
     failures = dict[int, str]()
@@ -76,6 +87,12 @@ def play(seeds: Sequence[int], home: Path) -> dict[int, str]:
         with ThreadPoolExecutor(len(stories)) as threads:
             list(threads.map(attempt, stories))
 
+    def go_on(story: AnyStory, steps: int, part: Callable[[Plot], Sequence[str]]) -> None:
+        if plots is None:
+            story.go_on(steps)
+        else:
+            story.take_steps(part(plots[story.seed]))
+
     def master() -> HollowCluster:
         return running.enter_context(lasting_cluster(home / "data", port, "--name=m", "--nodes=1"))
 
@@ -90,11 +107,14 @@ def play(seeds: Sequence[int], home: Path) -> dict[int, str]:
             nodes.callback(stories[-1].rest.close)
         before = rng.randint(0, 2)
         between = rng.randint(2, 4)
-        everyone(lambda story: (story.begin(), story.go_on(before), story.store_was_saved()))
+        everyone(lambda story: (story.begin(), go_on(story, before, lambda plot: plot.before)))
+        everyone(lambda story: story.store_was_saved())
         _snapshot("save", home / "snapshot", "--socket", cluster.directory / "store.sock")
-        everyone(lambda story: story.go_on(between))
+        everyone(lambda story: go_on(story, between, lambda plot: plot.between))
         running.close()
         _restore_store(cluster, home / "snapshot")
         master()
-        everyone(lambda story: (story.store_was_restored(), story.go_on(2), story.end()))
+        everyone(
+            lambda story: (story.store_was_restored(), go_on(story, 2, lambda _: ()), story.end())
+        )
     return failures

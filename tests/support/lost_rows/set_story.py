@@ -9,6 +9,7 @@ The database writes each row to both. The promises:
 """
 
 import json
+import re
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -20,6 +21,7 @@ from support.lost_rows.played_backups import PlayedBackups
 from support.lost_rows.site import Start, rows_in
 from support.lost_rows.teller import Teller
 from wherry.api import kinds as k
+from wherry.api.volumes import backup
 from wherry.api.volumes.claim_hold import HOLD
 
 CLAIM = k.PERSISTENT_VOLUME_CLAIM
@@ -151,6 +153,30 @@ class SetStory(Teller):
         for name in CLAIMS:
             self.rest.send("DELETE", CLAIM, name)
         self._wait(lambda: not any(self.rest.get(k.PERSISTENT_VOLUME, each) for each in volumes))
+
+    def restore_by_the_advice_for_two_claims(self) -> None:
+        """The database is deleted and applied again, and the night saves its empty successor."""
+        rows = self._saved[-1].rows
+        self._delete()
+        self._database = Database([])
+        self._do(self.create)
+        self.back_up()
+        code, text = self._run(["volume", "restore", "data"])
+        assert code == 2
+        self._succeed(*re.search(r"wherry volume (restore .*?)\. For the later", text)[1].split())
+        self._database.rows = rows
+
+    def restore_by_the_advice_for_a_part(self) -> None:
+        """The last backup has only one PVC of the set, as those of earlier releases have."""
+        for name, other in (CLAIMS, CLAIMS[::-1]):
+            notes = {backup.STOP: "true", backup.SET: other}
+            self.rest.send("PATCH", CLAIM, name, {"metadata": {"annotations": notes}})
+        before = self._directories()
+        self._backups.save({"data": before["data"]})
+        code, text = self._run(["volume", "restore", "data"])
+        assert (code, self._directories()) == (2, before)
+        self._succeed(*re.search(r"wherry volume (restore .* --only)", text)[1].split())
+        assert [self._directories()[name] == before[name] for name in CLAIMS] == [False, True]
 
     def erase_old_directories(self) -> None:
         if ids := [each["id"] for each in self._kept() if each["state"] == "old directory"]:

@@ -161,6 +161,11 @@ class Story(Teller):
             if kind not in (k.POD, k.SECRET, k.STATEFUL_SET):
                 self._mistake = Mistake(f"{kind.qualified}/{name}", rows)
 
+    def delete_database(self) -> None:
+        self.log.append("delete the database")
+        self._mistake = Mistake(f"{self._kind.qualified}/pg", self._live_rows())
+        self.rest.send("DELETE", self._kind, "pg")
+
     def boot_without_disk(self) -> None:
         is_known = self._rng.random() < 0.5
         self.log.append(f"boot without the disk, {'a known' if is_known else 'no'} mount point")
@@ -242,6 +247,11 @@ class Story(Teller):
             self.restart_pod()
             self._settle()
 
+    def expect_the_undone_rows(self) -> None:
+        """An undo has superseded the files of the snapshot's PVC, so that must get the present."""
+        self._saved = {uid: self._live_rows() for uid in self._saved}
+        self._had |= self._saved
+
     def _write_row(self) -> None:
         claim = self.rest.get(CLAIM, self._operator.claim)
         volume = self._volume()
@@ -280,7 +290,7 @@ class Story(Teller):
             names = (
                 each.parent.name if each.name == "files" else each.name for each in directories
             )
-            is_listed = any(name in listed for name in names)
+            is_listed = any(name.partition(".")[0] in listed for name in names)
             assert row not in rows or is_listed, f"{row} in {directories} is not listed"
 
     # -- observations ----------------------------------------------------------------------------

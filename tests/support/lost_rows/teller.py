@@ -4,7 +4,7 @@ import shlex
 import tempfile
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from random import Random
 
@@ -49,6 +49,10 @@ class Teller:
         labels = {"metadata": {"labels": self.site.selector}}
         for node in self.site.nodes:
             until(lambda name=node.name: self.rest.send("PATCH", k.NODE, name, labels), "the node")
+
+    def take_steps(self, names: Sequence[str]) -> None:
+        for name in names:
+            self._do(getattr(self, name))
 
     def _do(self, step: Callable[[], None]) -> None:
         """Take a step, perhaps under the agents' death."""

@@ -1,6 +1,8 @@
 """No pod starts on an empty volume that has had files, has a backup, or lacks its disk."""
 
 import asyncio
+import os
+import shutil
 from pathlib import Path
 from typing import Any
 
@@ -226,3 +228,28 @@ def test_a_volume_from_a_restored_store_gets_its_kept_files_before_a_backup(tmp_
     assert not node.path.exists()
     node.mount()
     assert ((node.path / "rows").read_text(), node.asks) == ("1", False)
+
+
+@pytest.mark.parametrize(
+    "how",
+    [
+        pytest.param("renamed", marks=pytest.mark.skipif(os.geteuid() != 0, reason="needs root")),
+        "linked",
+    ],
+)
+def test_moved_directory_is_not_refilled_from_the_backup(tmp_path: Path, how: str) -> None:
+    node = Node(tmp_path)
+    node.mount()
+    (node.path / "rows").write_text("1")
+    node.saved()
+    aside = node.path.rename(tmp_path / "aside")
+    if how == "linked":
+        node.path.symlink_to(aside := tmp_path / "other-disk")
+    with pytest.raises(MountError, match=f"it was moved to {aside} on node n1"):
+        node.mount()
+    assert not node.asks
+    node.path.unlink(missing_ok=True)
+    shutil.rmtree(tmp_path / "aside")
+    with pytest.raises(MountError, match="the add-on backup restores it"):
+        node.mount()
+    assert node.asks

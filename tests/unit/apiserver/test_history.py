@@ -348,7 +348,7 @@ async def test_changes_are_paginated_with_writer_time_and_user() -> None:
 
 
 @in_a_loop
-async def test_the_file_has_no_lease_and_no_data_of_a_secret(tmp_path: Path) -> None:
+async def test_the_changes_have_no_lease_and_no_data_of_a_secret(tmp_path: Path) -> None:
     data = b64encode(b"hunter2").decode()
     applied = orjson.dumps({"stringData": {"password": "hunter2"}}).decode()
     annotations = {
@@ -368,11 +368,51 @@ async def test_the_file_has_no_lease_and_no_data_of_a_secret(tmp_path: Path) -> 
             assert last["metadata"]["annotations"]["team"] == "blue"
             with pytest.raises(MethodNotAllowedError, match="not recorded"):
                 await m.changes("hunter2", kind=LEASE)
-    kept = repr([unpack_block(EncryptionPolicy(), block) for block in blocks(tmp_path)]).encode()
+    of_changes = (block for block in blocks(tmp_path) if block.id > 0)
+    kept = repr([unpack_block(EncryptionPolicy(), block) for block in of_changes]).encode()
     kept += (tmp_path / FILE_NAME).read_bytes()
     assert b"password" in kept
     assert b"hunter2" not in kept
     assert data.encode() not in kept
+
+
+def secret_values(directory: Path, keys: Path | None = None) -> list[str]:
+    """The names of the Secrets whose former values the file has."""
+    found = (unpack_block(EncryptionPolicy(keys), b) for b in blocks(directory) if b.id < 0)
+    return sorted(orjson.loads(value)["metadata"]["name"] for [(value, _)] in found)
+
+
+async def lose_secret(m: Any, name: str, namespace: str = "default", size: int = 8) -> None:
+    body = {"metadata": {"name": name}, "stringData": {"p": noise(random.Random(name), size)}}
+    await m.api.create(SECRET, orjson.dumps(body), namespace)
+    await m.api.delete(SECRET, name, namespace)
+
+
+@in_a_loop
+async def test_deleted_secret_is_kept_for_a_day_and_encrypted_as_in_the_store(tmp_path) -> None:
+    directory = tmp_path / "history"
+    keys = write_config(tmp_path, key("one"), resources="secrets")
+    async with master() as m, m.recording(directory, keys=keys):
+        await lose_secret(m, "pg")
+        await m.round()
+        assert [bool(block.provider) for block in blocks(directory) if block.id < 0] == [True]
+        for hours, expected in ((23, ["pg"]), (2, [])):
+            m.clock.wait(hours * 3600)
+            await m.round()
+            assert secret_values(directory, keys) == expected
+
+
+@in_a_loop
+async def test_churn_of_secrets_costs_only_its_own_namespace(tmp_path: Path) -> None:
+    async with master() as m, m.recording(tmp_path, most_bytes=1 << 20):
+        await m.namespace("busy")
+        await lose_secret(m, "pg")
+        for number in range(12):
+            await lose_secret(m, f"s{number:02}", "busy", 40_000)
+        await m.round()
+    kept = secret_values(tmp_path)
+    assert (kept[0], kept[-1]) == ("pg", "s11")
+    assert sum(len(block.data) for block in blocks(tmp_path) if block.id < 0) <= (1 << 20) // 8
 
 
 @pytest.mark.parametrize("in_a_gap", [False, True])

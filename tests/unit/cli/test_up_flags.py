@@ -11,6 +11,7 @@ import pytest
 from support.ports import claim_row
 from wherry.api.errors import ConfigError
 from wherry.cli.up import command
+from wherry.machine.addons import find_addons, write_manifests
 from wherry.machine.machine_file import JoinedMachine, format_machine
 from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.preflight import check_ports, parse_endpoint, run_preflight, why_no_runtime
@@ -132,3 +133,19 @@ def test_disable_flag_accepts_k3s_component_names(tmp_path: Path) -> None:
         click.BadParameter, match="no component 'traefik'; the components are: overlay, "
     ):
         flags("--data-dir", tmp_path, "--disable=traefik")
+
+
+@pytest.mark.parametrize(
+    ("given", "enabled"),
+    [
+        ([], ("backup",)),
+        (["--enable=helm"], ("backup", "helm")),
+        (["--disable=backup,dns", "--enable=helm"], ("helm",)),
+        (["--enable="], ()),
+    ],
+)
+def test_backups_end_only_at_the_owners_word(tmp_path: Path, given, enabled) -> None:
+    write_manifests(tmp_path / "manifests", find_addons(["backup", "logging"]))
+    assert flags("--data-dir", tmp_path, *given)["enable"] == enabled
+    write_manifests(tmp_path / "manifests", find_addons(enabled))
+    assert ("backup" in flags("--data-dir", tmp_path)["enable"]) == ("backup" in enabled)

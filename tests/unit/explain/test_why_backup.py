@@ -7,6 +7,7 @@ from support.controllers import why_objects as o
 from support.controllers.why_questions import made
 from wherry.api import local_path
 from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM as CLAIM
+from wherry.api.kinds import POD
 from wherry.api.objects.storage import BIND_COMPLETED, PROVISIONED_BY
 from wherry.api.times import format_time
 from wherry.api.volumes import backup
@@ -74,3 +75,22 @@ def test_backup_problem_state_and_reason_follow_the_pvc_annotation(key, said):
     one["metadata"]["annotations"][key] = "x"
     found = run_survey(o.reader(one, volume, ON, o.node("a")), "").problems
     assert [(each.answer.state, each.answer.reason) for each in found] == [said]
+
+
+@pytest.mark.parametrize(
+    ("path", "mount", "notes", "is_on", "is_named"),
+    [
+        ("/srv/blog", {}, {}, True, True),
+        ("/srv/blog", {}, {}, False, False),
+        ("/srv/blog", {"readOnly": True}, {}, True, False),
+        ("/srv/blog", {}, {backup.INCLUDE: "false"}, True, False),
+        ("/var/log/pods", {}, {}, True, False),
+    ],
+)
+def test_written_host_path_is_named_while_backups_are_on(path, mount, notes, is_on, is_named):
+    pod = o.running("blog", "10.0.0.1", "a", volumes=[{"name": "v", "hostPath": {"path": path}}])
+    pod["metadata"]["annotations"] = notes
+    pod["spec"]["containers"][0]["volumeMounts"] = [{"name": "v", "mountPath": "/v", **mount}]
+    reader = o.reader(pod, o.node("a"), *([ON] if is_on else []))
+    said = format_text(explain_with_evidence(POD, "blog", "shop", reader))
+    assert (f"hostPath {path}, which is in no backup" in " ".join(said.split())) == is_named

@@ -269,9 +269,17 @@ TWO_PODS = {PVC: {SET: {}}, WAL: {DB: {}}}
     ],
 )
 def test_backup_beside_files_of_another_time_gets_a_warning(claims, makers, warns):
-    notes = {step.ref: step.notes for step in make_plan(situation(claims, makers=makers)).steps}
+    steps = make_plan(situation(claims, makers=makers)).steps
+    notes = {step.ref: (*step.notes, *([step.risk.reason] if step.risk else [])) for step in steps}
     assert any("belongs together with wal," in note for note in notes.pop(PVC)) == warns
     assert not any(notes.values())
+
+
+def test_backup_of_a_part_of_a_set_needs_its_own_consent():
+    steps = make_plan(situation({PVC: saved(PVC, "wal")}, makers=ONE_POD)).steps
+    assert [step.risk and step.risk.consent for step in steps if step.ref == PVC] == [
+        "partial-sets"
+    ]
 
 
 OLD_DB = obj(DB, spec={"instances": 1})

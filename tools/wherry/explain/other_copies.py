@@ -3,22 +3,26 @@
 Pure but for its reader.
 """
 
+import re
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from typing import Final
 from urllib.parse import quote, urlencode
 
 import msgspec
 
 from wherry.api.errors import ForbiddenError
-from wherry.api.kinds import POD
+from wherry.api.kinds import NAMESPACE, PERSISTENT_VOLUME_CLAIM, POD
 from wherry.api.log_search import ALL_PODS
-from wherry.api.objects import ObjectMeta
+from wherry.api.objects import Meta, ObjectMeta
 from wherry.api.times import format_time
 from wherry.api.volumes import backup
 from wherry.api.volumes.kept import KeptReply, KeptVolume
 from wherry.explain.deletion import pods_using_pvc
 from wherry.explain.reader import CachedReader, UnavailableEvidence
+
+_NAMED_CLAIM: Final = re.compile(r"annotate --overwrite pvc ([-.a-z0-9]+) -n ([-a-z0-9]+) ")
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,12 +51,8 @@ def find_other_copies(claim: ObjectMeta, reader: CachedReader) -> OtherCopies:
     """Ask the nodes for their files of a PVC, and read the time of its last backup."""
     kept, is_complete = _list_kept(claim.namespace, reader)
     found = []
-    own = [each for each in kept if each.claim == claim.name and not each.restored_into]
-    if own:
-        newest = max(own, key=lambda each: (each.claim_uid == claim.uid, each.deleted_at))
-        command = _kept_restore_command(claim, newest, kept, reader)
-        what = f"the files that node {newest.node} keeps since {format_time(newest.deleted_at)}"
-        found.append((newest.deleted_at, f"{what}: {command}"))
+    if newest := _newest_files(claim, kept):
+        found.append((newest.deleted_at, _describe_kept(claim, newest, kept, reader)))
     notes = backup.own_annotations(claim)
     if saved_at := backup.time_of(notes.get(backup.LAST)):
         named = f"{claim.name} -n {claim.namespace}"
@@ -63,10 +63,30 @@ def find_other_copies(claim: ObjectMeta, reader: CachedReader) -> OtherCopies:
     return OtherCopies([way for _, way in sorted(found, reverse=True)], is_complete)
 
 
-def _kept_restore_command(
+def describe_copies_elsewhere(message: str, node: str, reader: CachedReader) -> str:
+    """Return a sentence on what other nodes have of the PVC that an agent's `message` names.
+
+    That agent knows only its own disk.
+    """
+    if not (named := _NAMED_CLAIM.search(message)):
+        return ""
+    claim = reader.get_if_permitted(PERSISTENT_VOLUME_CLAIM, Meta, named[1], named[2])
+    kept = [each for each in _list_kept(named[2], reader)[0] if each.node != node]
+    if claim is None or (newest := _newest_files(claim.metadata, kept)) is None:
+        return ""
+    return f". Or restore {_describe_kept(claim.metadata, newest, kept, reader)}"
+
+
+def _newest_files(claim: ObjectMeta, kept: Sequence[KeptVolume]) -> KeptVolume | None:
+    """Prefer the PVC's own files to those of an earlier PVC of its name."""
+    named = [each for each in kept if each.claim == claim.name and not each.restored_into]
+    return max(named, key=lambda each: (each.claim_uid == claim.uid, each.deleted_at), default=None)
+
+
+def _describe_kept(
     claim: ObjectMeta, chosen: KeptVolume, kept: Sequence[KeptVolume], reader: CachedReader
 ) -> str:
-    """Name the PVC's whole set, if that node has files of each."""
+    """Name kept files and their restore, for the whole set if that node has files of each PVC."""
     names = set(backup.own_annotations(claim).get(backup.SET, "").split(","))
     with suppress(ForbiddenError):
         for pod in pods_using_pvc(claim, reader):
@@ -79,7 +99,13 @@ def _kept_restore_command(
     words = [each.claim for each in entries]
     words += ["-n", claim.namespace, "--kept", "--replace"]
     words += [f"--id {each.id}" for each in entries]
-    return f"wherry volume restore {' '.join(words)}{'' if is_whole else ' --only'}"
+    if not is_whole:
+        words.append("--only")
+    namespace = reader.get_if_permitted(NAMESPACE, Meta, claim.namespace)
+    if namespace and any(each.namespace_uid != namespace.metadata.uid for each in entries):
+        words.append("--other-namespace")
+    what = f"the files of {format_time(chosen.deleted_at)} that node {chosen.node} keeps"
+    return f"{what}: wherry volume restore {' '.join(words)}"
 
 
 def _list_kept(namespace: str, reader: CachedReader) -> tuple[list[KeptVolume], bool]:

@@ -17,6 +17,7 @@ from wherry.api.times import parse_time
 from wherry.control.explanation import BROKEN, HINT, WAITING, Fix, State
 from wherry.explain.fix import Remedy
 from wherry.explain.foreign.events import last_seen_time, sort_by_relevance
+from wherry.explain.other_copies import describe_copies_elsewhere
 from wherry.explain.pods.container_spec_lookup import ContainerManifest
 from wherry.explain.pods.probe import Probe
 from wherry.explain.pods.pull_secret_failure import refused_login_remedy
@@ -323,14 +324,17 @@ class ContainerDiagnoser:
             usual = "correct what the volume's CSI driver reports"
         if "To start without the files: " in event.message:
             usual = "bring the files back, or start without them, as that message says"
+            usual += describe_copies_elsewhere(event.message, node, self._manifest.reader)
             passing = False
+        if "Its volume follows them" in event.message:
+            usual = "nothing, unless this lasts: then check that the controller manager runs"
         return ContainerProblem(
             event.reason,
             (
                 f"{self._name} cannot be created, because {why}: "
                 f"{strip_runtime_prefixes(event.message)}"
             ),
-            usual.format(node=node),
+            usual.replace("{node}", node),
             _node_retries_text(node),
             WAITING if passing and self._uptime_s < STARTING_S else BROKEN,
         ).with_remedy(known)
