@@ -46,6 +46,6 @@ def test_a_restore_takes_the_whole_set_or_says_what_to_run(tmp_path):
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("first", range(600, 900, AT_ONCE))
+@pytest.mark.parametrize("first", range(31_000, 31_300, AT_ONCE))
 def test_300_stories_lose_no_row(tmp_path, first):
     assert_no_row_is_lost(range(first, first + AT_ONCE), tmp_path)

@@ -33,7 +33,8 @@ def test_written_host_path_is_in_the_status_in_why_and_in_backup_all(tmp_path: P
         settings = {"RESTIC_REPOSITORY": str(tmp_path / "none"), "RESTIC_PASSWORD": "p"}
         body = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "wherry-backup"}}
         shop.client.apply(body | {"stringData": settings}, namespace="kube-system")
-        until(lambda: re.search(named, shop.run("volume", "backup", "--all").text), "the task")
+        back_up = [*forks.WHERRY, *shop.words("volume", "backup", "--all")]
+        until(lambda: re.search(named, forks.run(back_up).stderr), "the task", timeout_s=60)
 
         said = shop.run(*why.split()).text
         target, patch = re.search(r"(?s)patch (\S+) .*?-p\s+'(.*?)'", said).groups()

@@ -33,6 +33,12 @@ class DirectoryMarks:
             return msgspec.json.decode((self._folder / directory.name).read_bytes(), type=Mark)
         return None
 
+    def written_at(self, directory: Path) -> float | None:
+        """Return when `directory` got its mark, in Unix time."""
+        with suppress(FileNotFoundError):
+            return (self._folder / directory.name).stat().st_mtime
+        return None
+
     def scan(self) -> list[Mark]:
         return list(filter(None, map(self.read, sorted(self._folder.glob("[!.]*")))))
 

@@ -107,7 +107,11 @@ class KeptVolumes:
         self.uptime.resume(found)
         times = self._keep_s, self._clock.now(), self.uptime.now()
         kept = [replace(v, node=self.node, expires_at=retention.expiry(v, *times)) for v in found]
-        return kept + self._owners.scan() if with_directories else kept
+        for each in self._owners.scan() if with_directories else ():
+            # A directory's own time is that of its last new entry, and a copy keeps it.
+            left_at = self._marks.written_at(Path(each.directory))
+            kept.append(replace(each, deleted_at=left_at or each.deleted_at))
+        return kept
 
     def _read(self, kept_id: str) -> KeptVolume:
         for each in self._read_all(with_directories=True):
