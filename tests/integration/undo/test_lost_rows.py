@@ -45,6 +45,13 @@ def test_a_restore_takes_the_whole_set_or_says_what_to_run(tmp_path):
     assert_no_row_is_lost(list(plots), tmp_path, plots)
 
 
+def test_undo_leads_to_the_copy_that_a_move_has_left_when_the_last_files_have_expired(tmp_path):
+    lose = ["move", "delete_database", "let_a_day_pass"]
+    plots = dict.fromkeys((0, 1), Plot(between=[*lose, "undo"]))
+    plots |= dict.fromkeys((3, 4), Plot(between=[*lose, "apply", "undo"]))
+    assert_no_row_is_lost(list(plots), tmp_path, plots)
+
+
 @pytest.mark.release
 @pytest.mark.parametrize("first", range(31_000, 31_300, AT_ONCE))
 def test_300_stories_lose_no_row(tmp_path, first):

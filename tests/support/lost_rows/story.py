@@ -28,7 +28,7 @@ from wherry.api.volumes.backup import ALLOW_EMPTY
 
 DAY_S = 86_400
 CLAIM = k.PERSISTENT_VOLUME_CLAIM
-_MAX_COMMANDS = 5
+_MAX_COMMANDS = 7
 _ADVICE = re.compile(r"[:.] (wherry (?:undo|volume restore) .*?)(?:\. [A-Z].*)?$", re.MULTILINE)
 
 
@@ -210,7 +210,7 @@ class Story(Teller):
         replaced = self._live_rows() - mistake.rows
         for _ in range(_MAX_COMMANDS):
             words = waiting.pop(0)
-            if "--allow=replace-data" in words:
+            if {"--allow=replace-data", "--replace"} & set(words):
                 self._had = {uid: rows - replaced for uid, rows in self._had.items()}
             code, text = self._run(words)
             self._settle()
@@ -220,7 +220,10 @@ class Story(Teller):
                 advice.append(words)
             advice.reverse()  # a plan names the latest deletion last
             waiting = sorted(advice, key=lambda w: "--allow" not in " ".join(w)) + waiting
-            if not waiting or (code == 0 and not self._missing(mistake)):
+            if "Then repeat this undo" in text and self._missing(mistake):  # before giving data up
+                waiting = [next(each for each in advice if each[0] == "volume"), words]
+            is_done = code == 0 and words[0] == "undo" and not self._missing(mistake)
+            if not waiting or is_done:
                 break
         assert not self._missing(mistake), "the printed commands leave rows missing"
         self._check_nothing_erased(before)
@@ -239,13 +242,20 @@ class Story(Teller):
         for command in re.findall(r"wherry (volume restore .*?)\. ", message) if wanted else ():
             if not wanted <= self._live_rows():
                 self._run(shlex.split(command))
-        assert wanted <= self._live_rows(), "the Event's commands leave rows missing"
+        if not wanted <= self._live_rows():  # an agent knows only its own disk
+            self._run(until(self._restore_that_why_prints, "another node's copy", timeout_s=30))
+        assert wanted <= self._live_rows(), "the printed commands leave rows missing"
         self._had[uid] = wanted
         for consent in (None if wanted else "true", None):
             patch = {"metadata": {"annotations": {ALLOW_EMPTY: consent}}}
             self.rest.send("PATCH", CLAIM, self._operator.claim, patch)
             self.restart_pod()
             self._settle()
+
+    def _restore_that_why_prints(self) -> list[str]:
+        said = " ".join(self._run(["why", f"pod/{self._operator.pod}"])[1].split())
+        found = re.search(r"keeps: wherry (volume restore .*? --id \w+( --[-a-z]+)*)", said)
+        return found[1].split() if found else []
 
     def expect_the_undone_rows(self) -> None:
         """An undo has superseded the files of the snapshot's PVC, so that must get the present."""
@@ -345,7 +355,7 @@ class Story(Teller):
         refusal = self.site.refusals.get(claim["metadata"]["uid"]) if claim else None
         if not pod or refusal is None or not (refusal or pod["status"]["phase"] == "Running"):
             return "the pod's start"
-        if "Its volume follows" in refusal:
+        if "Its volume follows" in refusal or "no master reports" in refusal:
             return refusal
         path = (self._volume() or {"spec": {}})["spec"].get("local", {}).get("path")
         is_mounted = str(self.site.mounted.get(claim["metadata"]["uid"])) == path

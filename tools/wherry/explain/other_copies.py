@@ -80,7 +80,11 @@ def describe_copies_elsewhere(message: str, node: str, reader: CachedReader) -> 
 def _newest_files(claim: ObjectMeta, kept: Sequence[KeptVolume]) -> KeptVolume | None:
     """Prefer the PVC's own files to those of an earlier PVC of its name."""
     named = [each for each in kept if each.claim == claim.name and not each.restored_into]
-    return max(named, key=lambda each: (each.claim_uid == claim.uid, each.deleted_at), default=None)
+
+    def rank(entry: KeptVolume) -> tuple[bool, float]:
+        return any(key.endswith(f"/{claim.uid}") for key in entry.owners), entry.deleted_at
+
+    return max(named, key=rank, default=None)
 
 
 def _describe_kept(

@@ -161,6 +161,7 @@ def _describe_loss(ref: Ref, found: DeletedClaim, unusable: str) -> str:
         )
         if newest.namespace_uid != found.namespace_uid:
             text += " --other-namespace"
+        text += ". Then repeat this undo"
     return text
 
 
