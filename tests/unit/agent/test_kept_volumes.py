@@ -27,6 +27,7 @@ from wherry.agent.storage.kept import retention
 from wherry.agent.storage.kept.retention import Shortage, Shortages
 from wherry.agent.storage.kept.volumes import KeptVolumes
 from wherry.agent.storage.lost_volumes import KnownMountPoints, LostVolumeGuard
+from wherry.agent.storage.moved_directories import MovedDirectories
 from wherry.agent.storage.volume_io_threads import VolumeThreads
 from wherry.api import local_path
 from wherry.api.errors import BadRequestError, ConflictError
@@ -240,7 +241,9 @@ def test_no_files_are_swapped_under_a_pod_or_for_another_pvc(tmp_path: Path) -> 
     asyncio.run(api.create(PERSISTENT_VOLUME, orjson.dumps(node.manifest("b"))))
     (tmp_path / f"pods/uid/{STATE}/group-none/b").mkdir(parents=True)
     survey = DirectorySurvey(api, node.directories, tmp_path / "pods")
-    handler = KeptVolumeHandler(api, LostVolumeGuard(api, survey, KnownMountPoints(tmp_path / "x")))
+    moved = MovedDirectories(tmp_path / "handles", tmp_path)
+    guard = LostVolumeGuard(api, survey, KnownMountPoints(tmp_path / "x"), moved)
+    handler = KeptVolumeHandler(api, guard)
     query = {"action": "restore", "id": node.listed()["a"].id, "volume": "b", "namespaceUid": "u"}
     for uid, why in (("other", "bound to another PVC"), ("b", "still uses")):
         with pytest.raises(ConflictError, match=why):

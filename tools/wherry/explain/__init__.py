@@ -18,8 +18,6 @@ The explainers:
     traffic/                  Services, Ingresses, Gateways and routes
     cluster/                  nodes, drains, webhooks and the store
     claim, pvc_backup_check   PersistentVolumeClaims and their backups
-    other_copies              the kept files and backups that could replace a PVC's lost files
-    host_path_check           data in hostPath volumes, which no backup has
     acme, mesh                the add-ons of those names
     role_rules                the rules of Roles
     other_kinds               namespaces, quotas, certificate requests, and any other kind

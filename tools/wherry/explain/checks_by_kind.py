@@ -7,7 +7,7 @@ from typing import Final
 from wherry.api import Json
 from wherry.api.errors import BadRequestError, ForbiddenError, NotFoundError
 from wherry.api.kinds import INGRESS, NETWORK_POLICY, PERSISTENT_VOLUME_CLAIM, SERVICE, Kind
-from wherry.explain import acme, host_path_check, role_rules
+from wherry.explain import acme, role_rules
 from wherry.explain.answer import Answer
 from wherry.explain.cluster import webhooks
 from wherry.explain.foreign import monitors
@@ -16,13 +16,13 @@ from wherry.explain.pvc_backup_check import check_backup
 from wherry.explain.reader import CachedReader
 from wherry.explain.references import GATEWAY, HTTP_ROUTE
 from wherry.explain.traffic import policy_check
-from wherry.explain.workloads import shared_database
+from wherry.explain.workloads import host_paths, shared_database
 
 Check = Callable[[Kind, Json, CachedReader], Iterable[Answer]]
 CHECKS: Final[Sequence[tuple[Sequence[Kind], Check]]] = (
     ((INGRESS, GATEWAY), acme.check_certificates),
     ((PERSISTENT_VOLUME_CLAIM,), check_backup),
-    (host_path_check.KINDS, host_path_check.check_host_paths),
+    (host_paths.KINDS, host_paths.check_host_paths),
     (ready_workloads.KINDS, ready_workloads.check_ready_workload),
     (shared_database.KINDS, shared_database.check_shared_database),
     (tuple(monitors.KINDS), monitors.check_monitor),

@@ -28,7 +28,7 @@ from wherry.explain.deletion import pods_using_pvc
 from wherry.explain.fix import Remedy
 from wherry.explain.foreign.events import sort_by_relevance, unresolved_warnings
 from wherry.explain.foreign.evidence_rules import apply_evidence_rules
-from wherry.explain.other_copies import find_other_copies
+from wherry.explain.observe.other_copies import find_other_copies
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import Event, Pod
 

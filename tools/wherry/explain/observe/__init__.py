@@ -21,6 +21,7 @@ What is concluded from them:
     called_services      what the Services that a container calls have logged about it
     last_change          the last change that may have caused a problem
     deleted_objects      who deleted a missing object
+    other_copies         the kept files and backups that could replace the lost files of a PVC
     secret_expiry        certificates and tokens that have expired, or soon will
     unused_volumes       a pod whose data does not reach its PVC
     ready_workloads      hints on a workload whose pods are ready

@@ -17,7 +17,7 @@ from wherry.api.times import parse_time
 from wherry.control.explanation import BROKEN, HINT, WAITING, Fix, State
 from wherry.explain.fix import Remedy
 from wherry.explain.foreign.events import last_seen_time, sort_by_relevance
-from wherry.explain.other_copies import describe_copies_elsewhere
+from wherry.explain.observe.other_copies import describe_copies_elsewhere
 from wherry.explain.pods.container_spec_lookup import ContainerManifest
 from wherry.explain.pods.probe import Probe
 from wherry.explain.pods.pull_secret_failure import refused_login_remedy
