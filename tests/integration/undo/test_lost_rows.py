@@ -27,7 +27,7 @@ def test_a_restored_store_never_starts_a_pod_on_superseded_files(tmp_path):
     """A seed that leaves 2 when divided by 3 has a set; an even one has an operator that owns."""
     plots = {
         1: Plot(between=["move"]),
-        3: Plot(between=["delete_database", "undo", "move"]),
+        3: Plot(between=["delete_database", "undo", "move", "expect_the_undone_rows"]),
         4: Plot(["delete_database", "apply"], ["undo", "expect_the_undone_rows"]),
         2: Plot(between=["move", "move"]),
         5: Plot(between=["restore", "erase_old_directories"]),
@@ -53,6 +53,6 @@ def test_undo_leads_to_the_copy_that_a_move_has_left_when_the_last_files_have_ex
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("first", range(32_000, 32_300, AT_ONCE))
+@pytest.mark.parametrize("first", range(33_000, 33_300, AT_ONCE))
 def test_300_stories_lose_no_row(tmp_path, first):
     assert_no_row_is_lost(range(first, first + AT_ONCE), tmp_path)

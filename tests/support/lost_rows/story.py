@@ -81,7 +81,11 @@ class Story(Teller):
         self.log.append("the store is restored")
         self.rest.close()
         # Rows that a consent has set aside since are not expected back.
-        self._had = {uid: rows & self._had.get(uid, rows) for uid, rows in self._saved.items()}
+        # Those written since the snapshot are, because a restore of the store takes no files back.
+        on_disk = self.site.rows_on_disk().keys()
+        self._had = {
+            uid: self._had.get(uid, rows) & (rows | on_disk) for uid, rows in self._saved.items()
+        }
         self._mistake = None
         self._do(self.restart_pod)
         if self._rng.random() < 0.3:
@@ -258,7 +262,7 @@ class Story(Teller):
         return found[1].split() if found else []
 
     def expect_the_undone_rows(self) -> None:
-        """An undo has superseded the files of the snapshot's PVC, so that must get the present."""
+        """The PVC of the snapshot must get the rows that its successor has now."""
         self._saved = {uid: self._live_rows() for uid in self._saved}
         self._had |= self._saved
 
