@@ -70,7 +70,9 @@ def run_printed_restore(shop: Shop, *words: str) -> None:
 def test_why_names_the_copy_that_a_move_has_left_when_the_new_node_is_lost(shop: Shop) -> None:
     move(shop, "n-2")
     shop.delete("node/n-2")
-    assert "delete the PVC" not in shop.run("why", "pvc/data").text
+    said = " ".join(shop.run("why", "pvc/data").text.split())
+    assert "delete the PVC" not in said
+    assert re.search(r"Last change: .*n-2.* deleted", said), said
     run_printed_restore(shop, "why", "pvc/data")
 
 

@@ -50,6 +50,7 @@ class Story(Teller):
         self._had: dict[str, set[str]] = {}
         self._saved: dict[str, set[str]] = {}
         self._mistake: Mistake | None = None
+        self._claim_at_snapshot: Any = None
         self._written = 0
         self._is_mounted = True
 
@@ -76,6 +77,7 @@ class Story(Teller):
     def store_was_saved(self) -> None:
         self.log.append("the store is saved")
         self._saved = {uid: set(rows) for uid, rows in self._had.items()}
+        self._claim_at_snapshot = self.rest.get(CLAIM, self._operator.claim)
 
     def store_was_restored(self) -> None:
         self.log.append("the store is restored")
@@ -263,8 +265,8 @@ class Story(Teller):
 
     def expect_the_undone_rows(self) -> None:
         """The PVC of the snapshot must get the rows that its successor has now."""
-        self._saved = {uid: self._live_rows() for uid in self._saved}
-        self._had |= self._saved
+        uid = self._claim_at_snapshot["metadata"]["uid"]
+        self._saved[uid] = self._had[uid] = self._live_rows()
 
     def _write_row(self) -> None:
         claim = self.rest.get(CLAIM, self._operator.claim)
