@@ -2,6 +2,8 @@
 
 import asyncio
 import base64
+import sqlite3
+from contextlib import closing
 from dataclasses import replace
 from random import Random
 
@@ -100,6 +102,9 @@ def test_secret_is_restored_from_a_backup_and_an_earlier_version_needs_consent(t
         shop.delete()
         shop.now()
         compact(directory)
+        assert shop.undo("", "--dry-run").count("with its values from the history") == 4
+        with closing(sqlite3.connect(directory / "history/history.db")) as history, history:
+            history.execute("DELETE FROM secrets")  # as after a day
 
         def values():
             found = shop.client.list("secrets", namespace=shop.name)

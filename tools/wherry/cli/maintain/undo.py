@@ -169,8 +169,8 @@ async def _find_secret_values(api: RestApi, flags: _UndoFlags, situation: UndoSt
     situation.secrets = search.found
     if directory:
         situation.no_secrets = (
-            f"neither the store in {directory} nor a snapshot or backup has that version; "
-            "--from FILE names another"
+            f"neither the store and history in {directory} nor a snapshot or backup has that "
+            "version; --from FILE names another"
         )
 
 
