@@ -28,6 +28,7 @@ class MasterContext:
         status: Returns what `wherry status -o json` prints on this master. Raises OSError.
         archive: Writes the file of `wherry backup`, and removes it when its argument has sent it
             elsewhere and said where. Raises WherryError.
+        store_id: Returns the store's cluster id, which every restore changes.
     """
 
     host: str
@@ -39,6 +40,7 @@ class MasterContext:
     health: Health
     status: Callable[[], Awaitable[dict[str, Any]]]
     archive: Callable[[Callable[[Path], Awaitable[str]]], Awaitable[None]]
+    store_id: Callable[[], str]
 
     def address(self, port: int) -> str:
         """Return HOST:PORT, an IPv6 address in brackets."""

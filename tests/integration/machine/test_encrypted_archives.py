@@ -7,7 +7,6 @@ import pytest
 
 from support.clients.manual import text_of
 from support.clusters.stopped_master import StoppedMaster, read_values, run, stored
-from wherry.machine.backup.last_backup import read_last_backup
 from wherry.machine.recovery.file import RecoveryFile, format_recovery
 
 SECRET = "secrets/kube-system/wherry-backup-masters"
@@ -39,7 +38,7 @@ def archive(master, tmp_path):
 
 def test_a_new_cluster_writes_a_plain_archive_only_when_asked(master, tmp_path):
     code, said = master.attempt("backup", file := tmp_path / "b.tar")
-    assert (code, "wherry recovery setup FILE" in said, file.exists()) == (2, True, False)
+    assert (code, "wherry recovery setup FILE " in said, file.exists()) == (2, True, False)
     assert "warning" not in master.run("backup", file, "--plain")
     assert (master.directory / "pki/ca.key").read_bytes() in file.read_bytes()
 
@@ -47,10 +46,10 @@ def test_a_new_cluster_writes_a_plain_archive_only_when_asked(master, tmp_path):
 def test_an_upgraded_cluster_goes_on_with_plain_archives_until_it_has_the_file(master, tmp_path):
     (master.directory / "pki/no-plain-backups").unlink()
     assert "is not encrypted" in master.run("backup", file := tmp_path / "b.tar")
-    assert read_last_backup(master.directory).lacks_key
+    assert "WARNING   last backup" in master.attempt("status")[1]
     take_recovery_file(master, "ours")
     assert "warning" not in master.run("backup", file)
-    assert not read_last_backup(master.directory).lacks_key
+    assert "ok        last backup" in master.attempt("status")[1]
     assert b"PRIVATE KEY" not in file.read_bytes()
     assert list(tmp_path.glob("b*.tar")) == [file], "no plain copy stays"
 

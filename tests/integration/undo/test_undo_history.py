@@ -95,7 +95,14 @@ def test_secret_is_restored_from_a_backup_and_an_earlier_version_needs_consent(t
         save_snapshot(directory / "snapshots/one.snap")
         (directory / "snapshots/damaged.snap").write_bytes(b"noise")
         shop.apply(secret("backup", "backup"))
-        run("backup", "--plain", tmp_path / "backup.tar", "--data-dir", directory)
+        run(
+            "recovery",
+            "setup",
+            tmp_path / "recovery.yaml",
+            "--kubeconfig",
+            directory / "admin.kubeconfig",
+        )
+        run("backup", tmp_path / "backup.tar", "--data-dir", directory)
         shop.apply(secret("named", "named"))
         save_snapshot(tmp_path / "elsewhere.snap")
         shop.apply(secret("replaced", "newer"))

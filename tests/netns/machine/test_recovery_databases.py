@@ -7,7 +7,6 @@ import pytest
 from lablib.images.applications import APPLICATIONS
 from lablib.images.recipes import PATH, Recipe
 from support.systems.drill import (
-    ANNOTATE,
     BACKUP,
     RESTORE,
     SETUP,
@@ -111,7 +110,6 @@ def test_each_of_ten_backups_opens_with_every_row_that_was_committed_before_it(h
     ):
         assert f"PVC default/{claim} holds files of {name}" in said
     assert "holds files of SQLite" in master.attempt("wherry", "status").stdout
-    typed(master, ANNOTATE)
     assert "holds files of" not in master.attempt("wherry", "status").stdout
     committed = []
     for _ in range(BACKUPS):

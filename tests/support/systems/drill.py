@@ -16,7 +16,7 @@ from vmlib.layout import MASTER, REGISTRY, nodes
 
 NODE, SPARE = nodes(2)
 ADMIN = "/var/lib/wherry/admin.kubeconfig"
-ENABLE, EXPORT, SETUP, ANNOTATE, BACKUP, RESTORE, REHEARSE, CHECK, *STOCK = steps(
+ENABLE, EXPORT, SETUP, BACKUP, RESTORE, REHEARSE, CHECK, *STOCK = steps(
     text_of(
         *("backup.md#save-everything", "restore.md#restore-everything", "restore.md#rehearse-it"),
         "backup-reference.md#with-stock-restic",

@@ -27,6 +27,7 @@ from wherry.process.command import process_command
 from wherry.process.flags import DIRECTORY, FILE
 from wherry.process.inherited_lock import inherited_lock_id
 from wherry.process.run import ProcessOptions, ProcessRuntime, run
+from wherry.store.rpc.cluster_pin import pin_file, read_pin
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -126,6 +127,7 @@ def command(process: ProcessOptions, flags: AddonProcessFlags) -> None:
                     health=runtime.health,
                     status=partial(_status_report, flags.data_dir, clock),
                     archive=partial(_send_backup_archive, flags.data_dir, clock),
+                    store_id=partial(read_pin, pin_file(flags.data_dir / "store.sock")),
                 )
                 await addon.serve(api, clock, rng, master)
             else:

@@ -35,12 +35,14 @@ from wherry.client.rest import RestApi
 from wherry.control.explanation import Ref
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.machine.backup.archive import open_archive
+from wherry.machine.backup.archive_key import archive_key
 from wherry.machine.backup.archive_metadata import BEFORE_UPGRADE
 from wherry.machine.backup.encryption import encryption_config_in_backup
 from wherry.machine.backup.last_backup import read_last_backup
 from wherry.machine.datastore import etcd_key_copy
 from wherry.machine.default_directory import installed_record
 from wherry.machine.masters.address_files import read_masters
+from wherry.machine.recovery.file import PASSWORD
 from wherry.machine.settings.last_start import last_settings
 from wherry.machine.step_back.current_state import read_machine
 from wherry.store.kv import CompactedError, FutureRevisionError, KeyValue, Range, Store
@@ -65,6 +67,7 @@ class SecretValueSearch:
         }
         self._warn = warn
         self._encryption = EncryptionPolicy()
+        self._archive_key = ""
         self._older_revisions: dict[Version, int] = {}
         self.found: dict[Version, SecretCopy] = {}
 
@@ -76,6 +79,13 @@ class SecretValueSearch:
         Raises:
             ConfigError: one of `files` is no snapshot or backup, or is damaged.
         """
+        settings = None
+        with suppress(ForbiddenError):
+            settings = await get_object(api, Ref(k.SECRET, backup.MASTERS_SECRET, backup.NAMESPACE))
+        data = {name: base64.b64decode(v) for name, v in (settings or {}).get("data", {}).items()}
+        restic = Restic(data)
+        if password := restic.environment.get(PASSWORD):
+            self._archive_key = archive_key(password)
         if directory:
             self._encryption = read_machine(directory)[1].encryption
             try:
@@ -93,9 +103,9 @@ class SecretValueSearch:
                 self._search_file(file)
             except ConfigError as error:
                 self._warn(str(error))
-        if directory and self._keys:
+        if directory and self._keys and restic.repository:
             try:
-                await self._search_backup_location(api, directory, time)
+                await self._search_backup_location(restic, directory, time)
             except (WherryError, OSError) as error:
                 self._warn(f"cannot read the backup location: {error}")
 
@@ -147,7 +157,7 @@ class SecretValueSearch:
         if is_snapshot:
             _, state = load_snapshot(*open_parent_directory(file))
         else:
-            with open_archive(file) as archive:
+            with open_archive(file, lambda: self._archive_key) as archive:
                 keys = encryption_config_in_backup(archive.contents, archive.files)
                 encryptions.append(keys.encryption)
                 _, state = archive.load_objects()
@@ -156,13 +166,7 @@ class SecretValueSearch:
                 version, state.peek_version(key, int(version[1])), encryptions, place or str(file)
             )
 
-    async def _search_backup_location(self, api: RestApi, directory: Path, time: float) -> None:
-        settings = None
-        with suppress(ForbiddenError):
-            settings = await get_object(api, Ref(k.SECRET, backup.MASTERS_SECRET, backup.NAMESPACE))
-        if settings is None:
-            return
-        restic = Restic({name: base64.b64decode(v) for name, v in settings.get("data", {}).items()})
+    async def _search_backup_location(self, restic: Restic, directory: Path, time: float) -> None:
         archives = sorted(await restic.list_snapshots(), key=lambda each: each.at)
         before = [each for each in archives if each.at <= time]
         for archive in (*before[-1:], *archives[len(before) :][:1]):

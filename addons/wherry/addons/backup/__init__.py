@@ -11,6 +11,7 @@ The decisions:
     replica_turns   when a backup may stop or pause the pods of a PVC that has replicas
     restore_target  which PersistentVolume a restore may give to a PVC that has none
     backup_runs     groups the repository's snapshots into runs, and applies retention to them
+    generations     tells the backups of a trial restore from those of the real cluster
 
 The work:
 

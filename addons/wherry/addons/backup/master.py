@@ -112,6 +112,7 @@ class BackupHealth:
 
     def __init__(self, api: Api, clock: Clock, rng: Random, master: MasterContext) -> None:
         self._clock = clock
+        self._store_id = master.store_id
         self._cache = master.directory / "restic-cache"
         self.claims = Informer(api, kinds.PERSISTENT_VOLUME_CLAIM, PersistentVolumeClaim, rng=rng)
         self.host_paths = HostPathReport(api, rng)
@@ -130,7 +131,8 @@ class BackupHealth:
         found = self.secrets[secret].values()
         if not found:
             raise TaskError(_NO_REPOSITORY)
-        return Restic({k: base64.b64decode(v) for k, v in found[0].data.items()}, self._cache)
+        data = {key: base64.b64decode(value) for key, value in found[0].data.items()}
+        return Restic(data, self._cache, self._store_id())
 
     def read_schedule(self) -> schedule.BackupSchedule:
         """Return the schedule, or raise `TaskError`."""

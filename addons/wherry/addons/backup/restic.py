@@ -18,8 +18,10 @@ from urllib.parse import urlsplit
 
 import msgspec
 
+from wherry.addons.backup import generations
 from wherry.addons.backup.backup_runs import ResticSnapshot
 from wherry.api.errors import WherryError
+from wherry.client.clock import SystemClock
 
 FILES: Final = ("ca.crt", "ssh-key", "known_hosts")
 LIST_S: Final = 120.0
@@ -70,10 +72,14 @@ def summarize_output(output: str) -> str:
 class Restic:
     """Runs restic on the repository that a Secret's `data` describes.
 
-    Without a `cache` directory, restic reads all metadata from the repository each time.
+    Without a `cache` directory, restic reads all metadata from the repository each time. A master
+    gives its `generation`, with which it tags what it saves (`generations.py`).
     """
 
-    def __init__(self, data: Mapping[str, bytes], cache: Path | None = None) -> None:
+    def __init__(
+        self, data: Mapping[str, bytes], cache: Path | None = None, generation: str = ""
+    ) -> None:
+        self._generation = generation
         self.data = data
         self._cache = cache
         self.environment = {
@@ -82,13 +88,14 @@ class Restic:
         self.repository = self.environment.get("RESTIC_REPOSITORY", "")
 
     async def list_snapshots(self, *tags: str) -> list[ResticSnapshot]:
-        """List the snapshots that have all these tags."""
+        """List the snapshots that have all these tags, except those of trial restores."""
         chosen = [f"--tag={','.join(tags)}"] if tags else []
         raw = await self.run("snapshots", "--no-lock", "--json", *chosen, deadline_s=LIST_S)
         try:
-            return msgspec.json.decode(raw, type=list[ResticSnapshot] | None) or []
+            found = msgspec.json.decode(raw, type=list[ResticSnapshot] | None) or []
         except msgspec.MsgspecError as error:
             raise ResticError(f"restic's list of snapshots cannot be read: {error}") from error
+        return generations.without_trials(found, self._generation, SystemClock().now())
 
     async def run(
         self,
@@ -117,6 +124,8 @@ class Restic:
                 self.repository, self.data, lambda n: f"/proc/{os.getpid()}/fd/{files[n].fileno()}"
             )
             flags.append(f"--cache-dir={self._cache}" if self._cache else "--no-cache")
+            if arguments[0] == "backup" and self._generation:
+                arguments = (*arguments, f"--tag={generations.TAG}={self._generation}")
             # Popen uses vfork. The event loop would fork, and run gRPC's handlers in the child.
             process = subprocess.Popen(  # noqa: ASYNC220, S603
                 [program, *flags, *arguments],

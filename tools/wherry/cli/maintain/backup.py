@@ -46,7 +46,8 @@ def command(
     key = "" if plain else key_for_backup(directory)
     now_s = int(SystemClock().now())
     contents = save_backup(file, directory, include, now_s, _warn, key=key)
-    write_last_backup(directory, LastBackup(str(file), now_s, lacks_key=not (key or plain)))
+    remedy = "" if key or plain else how_to_take_recovery_file(directory)
+    write_last_backup(directory, LastBackup(str(file), now_s, remedy))
     click.echo(f"Saved master {contents.name} to {file} ({format_size(file.stat().st_size)}).")
     for path in contents.named:
         click.echo(f"It includes {path}.")
@@ -55,8 +56,8 @@ def command(
     else:
         click.echo("It holds all keys, tokens and Secrets of the cluster: keep it safe, elsewhere.")
     click.echo("It holds no volumes: --enable backup saves those (see 'wherry docs backup').")
-    if not (key or plain):
-        _warn(f"{file} is not encrypted: {how_to_take_recovery_file(directory)}")
+    if remedy:
+        _warn(f"{file} is not encrypted: {remedy}")
 
 
 def _warn(text: str) -> None:

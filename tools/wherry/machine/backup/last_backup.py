@@ -14,12 +14,12 @@ FILE_NAME: Final = "last-backup.json"
 class LastBackup(msgspec.Struct, frozen=True, rename="camel"):
     """The path of the last backup file, and when it was saved, in seconds since 1970.
 
-    `lacks_key` says that it is plain only because the cluster had no recovery file.
+    `remedy` is set if it is plain only because the cluster had no recovery file.
     """
 
     file: str
     saved_at: int
-    lacks_key: bool = False
+    remedy: str = ""
 
 
 def write_last_backup(directory: Path, backup: LastBackup) -> None:

@@ -146,7 +146,7 @@ async def gather_facts(directory: Path, now_s: float) -> StatusFacts:
         other_machines=await _probe_other_machines(directory, name, masters, cluster, ports, now_s),
         users=await _probe_users(directory, masters, cluster),
         kubectl=fetch_kubectl_row(directory) if cluster.masters else None,
-        backup=SavedFile(backup.file, backup.saved_at) if backup else None,
+        backup=SavedFile(backup.file, backup.saved_at, backup.remedy) if backup else None,
         daily_backup=daily_backup_state(directory),
         snapshot=None
         if etcd

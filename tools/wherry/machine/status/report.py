@@ -65,10 +65,14 @@ class CertificateStatus:
 
 @dataclass(frozen=True, slots=True)
 class SavedFile:
-    """The file of a backup or a scheduled snapshot, and the Unix time at which it was saved."""
+    """The file of a backup or a scheduled snapshot, and the Unix time at which it was saved.
+
+    `remedy` says how to get it encrypted, if it is plain only for lack of a recovery file.
+    """
 
     file: str
     at_s: float
+    remedy: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -494,9 +498,12 @@ def _backup_rows(facts: StatusFacts) -> Iterator[StatusRow]:
     since_s = max([*times, facts.started_at_s or facts.now_s])
     limit_s = 2 * facts.snapshot_interval_s + 600 if facts.snapshot_interval_s else _UNSAVED_S
     late = bool(facts.holder) and facts.now_s - since_s > limit_s
-    yield StatusRow(
-        "last backup", Severity.OK, format_saved(facts.backup, "none: run 'wherry backup FILE'")
-    )
+    text = format_saved(facts.backup, "none: run 'wherry backup FILE'")
+    if facts.backup and facts.backup.remedy:
+        text += f"; it is not encrypted: {facts.backup.remedy}. Then save it again"
+        yield StatusRow("last backup", Severity.WARNING, text)
+    else:
+        yield StatusRow("last backup", Severity.OK, text)
     text = format_saved(
         facts.snapshot, "none yet" if facts.snapshot_interval_s else "none are scheduled"
     )
