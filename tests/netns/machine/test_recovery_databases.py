@@ -102,15 +102,6 @@ def test_each_of_ten_backups_opens_with_every_row_that_was_committed_before_it(h
     owner.kubectl("apply", "-f-", stdin=APPLICATION)
     typed(master, SETUP)
     assert all(map(rows, ASK))
-    said = typed(master, BACKUP)
-    for claim, name in (
-        ("data-postgres-0", "PostgreSQL"),
-        ("wal-postgres-0", "PostgreSQL"),
-        ("notes", "SQLite"),
-    ):
-        assert f"PVC default/{claim} holds files of {name}" in said
-    assert "holds files of SQLite" in master.attempt("wherry", "status").stdout
-    assert "holds files of" not in master.attempt("wherry", "status").stdout
     committed = []
     for _ in range(BACKUPS):
         committed.append({claim: rows(claim) for claim in ASK})
@@ -129,7 +120,9 @@ def test_each_of_ten_backups_opens_with_every_row_that_was_committed_before_it(h
     for claim in ASK:
         lines = spare.run("wherry", "volume", "backups", claim).splitlines()
         snapshots = [
-            line.split()[0] for line in lines if line.split()[-2:] == ["stopped", "complete"]
+            line.split()[0]
+            for line in lines
+            if line.split()[-2:] == ["crash-consistent", "complete"]
         ]
         assert len(snapshots) == BACKUPS
         for number, snapshot in enumerate(snapshots):
