@@ -127,7 +127,7 @@ class Database(Cluster):
         async def archive(_send: Any) -> None:
             raise ConfigError("the disk is full")
 
-        master: Any = SimpleNamespace(directory=directory, rest=None, archive=archive)
+        master: Any = SimpleNamespace(store_id=str, directory=directory, rest=None, archive=archive)
         parts = self.api, self.clock, Random(1), master
         report = PlayedLocation(*parts)
         for secret in report.secrets.values():
