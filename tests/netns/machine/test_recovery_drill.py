@@ -191,7 +191,7 @@ def test_surviving_node_keeps_its_newer_files_after_a_restore(here: Site, tmp_pa
     assert "this would create a second cluster" in refused(spare)
     recovery_file_for(spare, recovery.replace("mastersPassword: ", "mastersPassword: x"))
     assert "wrong password" in refused(spare)
-    assert set(spare.run("ls", "/var/lib/wherry").split()) <= {"lock"}
+    assert spare.attempt("ls", "/var/lib/wherry").stdout == ""
 
     master.destroy()
     master = here.boot(MASTER)
