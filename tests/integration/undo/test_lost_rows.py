@@ -49,6 +49,7 @@ def test_undo_leads_to_the_copy_that_a_move_has_left_when_the_last_files_have_ex
     lose = ["move", "delete_database", "let_a_day_pass"]
     plots = dict.fromkeys((0, 1), Plot(between=[*lose, "undo"]))
     plots |= dict.fromkeys((3, 4), Plot(between=[*lose, "apply", "undo"]))
+    plots[6] = Plot(["move", "move"], ["delete_database", "let_a_day_pass"])
     assert_no_row_is_lost(list(plots), tmp_path, plots)
 
 

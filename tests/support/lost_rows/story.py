@@ -245,6 +245,10 @@ class Story(Teller):
             return
         self.log.append(f"the pod waits: {(message := self.site.refusals[uid])}")
         wanted = self._had.get(uid, set()) & self.site.rows_on_disk().keys()
+        if wanted and "first ask 'wherry why'" in message:
+            until(lambda: "cannot be mounted" in self._why_the_pod_waits(), "the Event")
+            if command := self._restore_that_why_prints():
+                self._run(command)
         for command in re.findall(r"wherry (volume restore .*?)\. ", message) if wanted else ():
             if not wanted <= self._live_rows():
                 self._run(shlex.split(command))
@@ -258,8 +262,11 @@ class Story(Teller):
             self.restart_pod()
             self._settle()
 
+    def _why_the_pod_waits(self) -> str:
+        return " ".join(self._run(["why", f"pod/{self._operator.pod}"])[1].split())
+
     def _restore_that_why_prints(self) -> list[str]:
-        said = " ".join(self._run(["why", f"pod/{self._operator.pod}"])[1].split())
+        said = self._why_the_pod_waits()
         found = re.search(r"keeps: wherry (volume restore .*? --id \w+( --[-a-z]+)*)", said)
         return found[1].split() if found else []
 

@@ -21,6 +21,7 @@ class Loss:
         state: Its directory is "missing" or "empty".
         unmounted_disk: The mount point above `path` whose disk is absent.
         moved_to: Where the node has found the missing directory.
+        was_switched: The volume has had another directory, perhaps on another node.
         copies: Other files on the node that the PVC could get.
     """
 
@@ -34,6 +35,7 @@ class Loss:
     unmounted_disk: Path | None
     copies: Sequence[KeptVolume]
     moved_to: Path | None = None
+    was_switched: bool = False
 
     @property
     def is_allowed(self) -> bool:
@@ -101,6 +103,8 @@ def _backup_remedy(loss: Loss) -> str:
 
 
 def _describe_copies(loss: Loss) -> Iterator[str]:
+    if loss.copies and loss.was_switched:
+        yield "Another node may keep newer files, so first ask 'wherry why' about the pod"
     for each in sorted(loss.copies, key=lambda each: -each.deleted_at)[:_MAX_COPIES]:
         command = f"wherry volume restore {loss.named} --kept --replace --id {each.id}"
         if not each.namespace_uid or each.namespace_uid != loss.namespace_uid:

@@ -40,6 +40,7 @@ from wherry.api.objects.meta import ObjectReference
 from wherry.api.objects.storage import PersistentVolume
 from wherry.api.volumes import backup
 from wherry.api.volumes.kept import KeptVolume, origin_of, owner_key
+from wherry.api.volumes.superseded import SWITCHED
 from wherry.client.api import Api
 from wherry.process.files import atomic_write
 
@@ -222,6 +223,7 @@ class LostVolumeGuard:
             is_local_path=is_own,
             has_backup=has_backup,
             unmounted_disk=disk,
+            was_switched=SWITCHED in notes,
             moved_to=await self._threads.call(path, self._moved.find, path) if is_gone else None,
             copies=await self._find_copies(volume, ref) if is_own else (),
         )

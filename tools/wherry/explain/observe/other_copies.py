@@ -64,17 +64,19 @@ def find_other_copies(claim: ObjectMeta, reader: CachedReader) -> OtherCopies:
 
 
 def describe_copies_elsewhere(message: str, node: str, reader: CachedReader) -> str:
-    """Return a sentence on what other nodes have of the PVC that an agent's `message` names.
+    """Return a sentence if another node has the newest files of the PVC in an agent's `message`.
 
     That agent knows only its own disk.
     """
     if not (named := _NAMED_CLAIM.search(message)):
         return ""
     claim = reader.get_if_permitted(PERSISTENT_VOLUME_CLAIM, Meta, named[1], named[2])
-    kept = [each for each in _list_kept(named[2], reader)[0] if each.node != node]
-    if claim is None or (newest := _newest_files(claim.metadata, kept)) is None:
+    kept = _list_kept(named[2], reader)[0]
+    newest = _newest_files(claim.metadata, kept) if claim else None
+    if claim is None or newest is None or newest.node == node:
         return ""
-    return f". Or restore {_describe_kept(claim.metadata, newest, kept, reader)}"
+    way = _describe_kept(claim.metadata, newest, kept, reader)
+    return f". The newest copy is on another node, so restore {way}"
 
 
 def _newest_files(claim: ObjectMeta, kept: Sequence[KeptVolume]) -> KeptVolume | None:
