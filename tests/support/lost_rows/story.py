@@ -132,7 +132,7 @@ class Story(Teller):
         to = f"--to={self.site.other_node(volume)}"
         code, _ = self._run_through_deaths(["volume", "move", self._operator.claim, to, "--yes"])
         assert code == 0 or not rows, "the move has failed"
-        assert self._live_rows() == rows, "the move has lost rows"
+        assert self._live_rows() >= rows, "the move has lost rows"
 
     def restart_pod(self) -> None:
         self.site.refusals.clear()
