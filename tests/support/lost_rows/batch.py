@@ -39,19 +39,13 @@ def _event_loop() -> Iterator[asyncio.AbstractEventLoop]:
         loop.close()
 
 
-def _snapshot(*words: str | Path) -> None:
-    done = forks.run([*forks.WHERRY, "store", "snapshot", *words])
+def _wherry(*words: str | Path) -> None:
+    done = forks.run([*forks.WHERRY, *words])
     assert done.returncode == 0, done.stdout + done.stderr
 
 
 def _restore_store(cluster: HollowCluster, file: Path) -> None:
-    store = cluster.directory / "store"
-    store.rename(store.with_name("store.old"))
-    _snapshot(
-        *("restore", file, "--data-dir", store, "--name", "m", "--initial-cluster-token", "again"),
-        *("--initial-cluster", f"m=127.0.0.1:{cluster.ports['peer']}"),
-        *("--bump-revision", "1000000000"),
-    )
+    _wherry("restore", file, "--data-dir", cluster.directory, "--yes")
 
 
 def _define_backup_tasks(cluster: HollowCluster) -> None:
@@ -109,7 +103,14 @@ def play(
         between = rng.randint(2, 4)
         everyone(lambda story: (story.begin(), go_on(story, before, lambda plot: plot.before)))
         everyone(lambda story: story.store_was_saved())
-        _snapshot("save", home / "snapshot", "--socket", cluster.directory / "store.sock")
+        _wherry(
+            "store",
+            "snapshot",
+            "save",
+            home / "snapshot",
+            "--socket",
+            cluster.directory / "store.sock",
+        )
         everyone(lambda story: go_on(story, between, lambda plot: plot.between))
         running.close()
         _restore_store(cluster, home / "snapshot")
