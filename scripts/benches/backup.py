@@ -34,7 +34,7 @@ from vmlib.layout import MASTER
 
 ADMIN = "KUBECONFIG=/var/lib/wherry/admin.kubeconfig"
 LONG_S = 3600
-FOLDER = "/srv/backups"
+FOLDER = "/var/backups/wherry"
 WORKLOAD = """
 apiVersion: v1
 kind: PersistentVolumeClaim
