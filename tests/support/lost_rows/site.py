@@ -14,6 +14,7 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
+from support.agent.moments import moment_node
 from support.clusters.hollow import HollowCluster
 from support.ports import claim
 from wherry.agent.hollow_fleet import FleetConfig, HollowFleet
@@ -165,7 +166,9 @@ class Node:
             self._site.refusals[uid] = ""
 
         guard.check = observed
-        volume_files = _Files(self.name, self.root, self.home / "pods", self._api, ())
+        volume_files = _Files(
+            self.name, self.root, self.home / "pods", self._api, (), moment_node(self.root)
+        )
         await volume_files.run()
         fleet.server = create_server(
             list(fleet.agents.values()),
