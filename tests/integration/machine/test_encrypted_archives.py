@@ -77,6 +77,14 @@ def test_only_the_clusters_store_or_its_recovery_file_opens_an_archive(master, a
     master.run("restore", archive)
 
 
+@pytest.mark.parametrize("command", ["backup", "store snapshot save"])
+def test_nothing_is_saved_over_a_recovery_file(master, command):
+    file = take_recovery_file(master, "ours")
+    before = file.read_bytes()
+    assert "is a recovery file" in master.attempt(*command.split(), file)[1]
+    assert file.read_bytes() == before
+
+
 @pytest.mark.parametrize("cut", [30, 300, -70_000, -1])
 def test_a_truncated_archive_is_refused(master, archive, cut):
     master.write({"configmaps/blog/large": stored(data="x" * 200_000)})

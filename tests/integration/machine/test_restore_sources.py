@@ -103,6 +103,21 @@ def test_a_restore_is_taken_back_from_the_store_that_it_has_kept(master, tmp_pat
     assert TODAY in read_values(master.store)
 
 
+def test_a_second_run_names_the_store_that_the_first_has_kept(master, tmp_path):
+    master.run("restore", tmp_path / "snapshot")
+    assert f"have kept {master.directory}/store.replaced-1." in master.run(
+        "restore", tmp_path / "snapshot"
+    )
+
+
+def test_the_archive_of_another_cluster_is_called_that(tmp_path):
+    archive = StoppedMaster(tmp_path / "a").back_up()
+    fresh = StoppedMaster(tmp_path / "b")
+    fresh.write({"namespaces/kube-system": stored("another")})
+    os.utime(fresh.directory / "pki/ca.crt", (2**31, 2**31))
+    assert "lost: the cluster that is here now" in fresh.run("restore", archive)
+
+
 def test_a_damaged_survivor_names_its_snapshot(master):
     next(master.store.glob("*.wal")).write_bytes(b"x" * 600)
     code, said = master.attempt("restore", master.store)

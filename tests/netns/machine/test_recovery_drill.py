@@ -231,14 +231,15 @@ def test_restore_without_images_does_not_wait_and_reports_a_dump(
     recovery = master.run("cat", "/root/recovery.yaml")
     master.destroy()
     node.destroy()
-    spare = here.boot(SPARE)
+    spare = here.boot(NODE)  # with the lost node's address
     recovery_file_for(spare, recovery)
     lost = re.search(r"If they are lost for good, add: (.*?)\. ", refused(spare))[1].split()
     assert "run this command again with --registry-mirror" in refused(spare, *lost)
     said = spare.install(*FROM_THE_FILE, *lost)
     owner.use(spare)
     assert owner.in_photos("cat /uploads/file") == "saved\n"
-    assert "dumped/uploads has lost its files" in spare.attempt("wherry", "status").stdout
+    status = spare.attempt("wherry", "status").stdout
+    assert ("dumped/uploads has lost its files" in status, "node's own" in status) == (True, False)
     spare.run(*re.search(r"PVC dumped/uploads has only dumps.* run '(.*?)'", said)[1].split())
     owner.kubectl("rollout", "status", "-ndumped", "deploy/web", "--timeout=5m")
     spare.run("wherry", "volume", "dump", "uploads", "-ndumped", "/root/out")

@@ -55,6 +55,7 @@ def three_nodes() -> BackupClusterView:
     [
         ([], [], {"n1": "answers", "n2": "answers"}),
         (["n1", "n2"], [], {"n1": "undecided", "n2": "lost"}),
+        ([], ["here"], {"n1": "answers", "n2": "answers"}),
         (["n1"], ["n1"], {"n1": "lost", "n2": "answers"}),
     ],
 )

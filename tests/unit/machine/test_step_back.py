@@ -97,7 +97,12 @@ def plan_restore(saved, present, *, keeps_keys=False):
         (
             user("bob"),
             {"namespaces/kube-system": stored("of another cluster")},
-            ["unknown: the present state", "has access: user bob", "lost: namespaces/kube-system"],
+            [
+                "unknown: the present state",
+                "has access: user bob",
+                "lost: the cluster that is here now",
+                "lost: namespaces/kube-system",
+            ],
         ),
     ],
 )

@@ -16,13 +16,14 @@ from wherry.cli.confirmation_flags import (
     RecoveryFileFlag,
 )
 from wherry.machine.backup.prepare import RestoreRequest
-from wherry.machine.backup.steps import recovery_file_at, restore_machine
+from wherry.machine.backup.steps import restore_machine
 from wherry.machine.datastore.flags import Datastore
 from wherry.machine.default_directory import default_directory, installed_directory, is_installed
 from wherry.machine.install import paths
 from wherry.machine.install.system_commands import as_root
 from wherry.machine.installer import Installer
 from wherry.machine.life_cycle import Stage, stage_of
+from wherry.machine.recovery.file import is_recovery_file
 from wherry.machine.settings.last_start import last_settings
 from wherry.process.flags import DIRECTORY, Argument, Command
 
@@ -94,10 +95,9 @@ def _installer_for(source: Path, directory: Path) -> Installer | None:
     if is_installed(directory):
         return Installer(repairs=True, snapshot=False)
     is_empty = stage_of(directory) in (Stage.NEW, Stage.RESTORING, Stage.RECOVERING)
-    if is_empty and recovery_file_at(source):  # only a running cluster gets its volumes back
-        return Installer(
-            given={"role": ["master", "node"], "data-dir": str(directory)}, installs=True
-        )
+    # Only a running cluster gets its volumes back. Another directory is no wish to be installed.
+    if is_empty and directory == paths.DATA and is_recovery_file(source):
+        return Installer(given={"role": ["master", "node"]}, installs=True)
     return None
 
 

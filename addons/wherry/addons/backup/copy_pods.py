@@ -32,6 +32,8 @@ DAMAGED: Final = 4
 _SCRIPT: Final = (files(__package__) / "copy.sh").read_text()
 _START_S: Final = 600.0
 _POLL_S: Final = 0.1
+_NO_IMAGE_S: Final = 60.0
+"""The agent has tried the pull three times by then."""
 _LOOK_S: Final = 3.0
 _FILES_AT: Final = "/etc/backup"
 
@@ -95,6 +97,25 @@ def parse_outcome(code: int, message: str) -> PodOutcome:
     except msgspec.MsgspecError:
         return PodOutcome(code or 1, summarize_output(message) or "the pod wrote no report")
     return PodOutcome(code, summarize_output(report.error), report)
+
+
+def why_no_image(pod: Pod) -> str:
+    """Return why a backup pod's image cannot be pulled; "" while no pull has failed."""
+    for each in pod.status.init_container_statuses:
+        waiting = each.state.waiting or {}
+        if waiting.get("reason") in ("ErrImagePull", "ImagePullBackOff"):
+            return (
+                f"{waiting.get('message') or waiting['reason']}. Put that image into your "
+                "registry, or name another with --backup-image"
+            )
+    return ""
+
+
+def why_not_run(pod: Pod) -> str:
+    """Return why a backup pod has ended before its script began."""
+    ends = filter(None, (each.state.terminated for each in pod.status.init_container_statuses))
+    said = (each.get("message") or f"exit code {each.get('exitCode')}" for each in ends)
+    return pod.status.message or f"its first container has failed: {next(said, 'no reason')}"
 
 
 def render_pod(
@@ -223,12 +244,14 @@ class BackupPodRunner:
                 except NotFoundError:
                     raise TaskError(f"pod {NAMESPACE}/{name} was deleted") from None
             elif pod.status.phase == "Pending":
-                warning = await self._last_warning_event(pod)
-                if "hostPath type check" in warning or now - begun > _START_S:
+                no_image = why_no_image(pod)
+                warning = no_image or await self._last_warning_event(pod)
+                limit_s = _NO_IMAGE_S if no_image else _START_S
+                if "hostPath type check" in warning or now - begun > limit_s:
                     raise TaskError(f"the copy does not start on node {step.node}: {warning}")
         ended = next((each.state.terminated for each in pod.status.container_statuses), None)
         if not ended:
-            raise TaskError(f"the copy on node {step.node} has not run: {pod.status.message}")
+            raise TaskError(f"the copy on node {step.node} has not run: {why_not_run(pod)}")
         return parse_outcome(ended.get("exitCode", 0), ended.get("message", ""))
 
     async def _last_warning_event(self, pod: Pod) -> str:

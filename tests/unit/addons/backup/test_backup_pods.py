@@ -3,11 +3,14 @@
 import json
 from pathlib import Path
 
+import msgspec
 import pytest
 import yaml
 
 from wherry.addons.backup import copy_pods
+from wherry.addons.backup.copy_pods import why_no_image, why_not_run
 from wherry.addons.backup.restic import Restic, repository_flags, summarize_output
+from wherry.api.objects import Pod
 
 SECRET = {
     "RESTIC_REPOSITORY": b"s3:https://s3.example.com/b/volumes",
@@ -85,3 +88,21 @@ def test_error_message_omits_url_credentials() -> None:
 def test_a_pod_that_leaves_no_report_has_failed() -> None:
     assert copy_pods.parse_outcome(0, "").code == 1
     assert copy_pods.parse_outcome(137, "killed") == copy_pods.PodOutcome(137, "killed")
+
+
+@pytest.mark.parametrize(
+    ("state", "explain", "said"),
+    [
+        ({"waiting": {"reason": "PodInitializing"}}, why_no_image, ""),
+        (
+            {"waiting": {"reason": "ErrImagePull", "message": "no restic"}},
+            why_no_image,
+            "no restic",
+        ),
+        ({"terminated": {"exitCode": 128, "message": "no sh"}}, why_not_run, "no sh"),
+    ],
+)
+def test_a_pod_that_does_not_start_says_why(state, explain, said):
+    status = {"initContainerStatuses": [{"name": "password", "state": state}]}
+    why = explain(msgspec.convert({"status": status}, Pod))
+    assert (said in why, bool(why)) == (True, bool(said))

@@ -13,6 +13,7 @@ from wherry.machine.backup.last_backup import LastBackup, write_last_backup
 from wherry.machine.backup.save import check_master, save_backup
 from wherry.machine.backup.shares import require_share
 from wherry.machine.default_directory import default_directory
+from wherry.machine.recovery.file import refuse_to_replace_recovery_file
 from wherry.process.flags import FILE, Command, File, Flag
 
 
@@ -42,6 +43,7 @@ def command(
     file = file.resolve()
     directory = (data_dir or default_directory()).absolute()
     check_master(directory)
+    refuse_to_replace_recovery_file(file)
     require_share(file, directory, force=force)
     key = "" if plain else key_for_backup(directory)
     now_s = int(SystemClock().now())

@@ -21,6 +21,10 @@ def snapshot() -> None:
 @snapshot.command()
 def save(*, file: File, store: RunningStoreFlags) -> None:
     """Save a snapshot of a running member to FILE; the member keeps serving requests."""
+    # Late: a member of the store has no use for it.
+    from wherry.machine.recovery.file import refuse_to_replace_recovery_file
+
+    refuse_to_replace_recovery_file(file)
     endpoint = store.endpoint()
 
     async def main() -> None:

@@ -235,7 +235,8 @@ def read_archive(file: IO[bytes], path: str) -> BackupArchive:
 def _verify_integrity(path: str, file: IO[bytes]) -> None:
     if not os.pread(file.fileno(), _BLOCK, 0).startswith(f"{_CONTENTS}\0".encode()):
         raise _not_a_backup_error(
-            path, f"it is not an uncompressed tar archive that begins with {_CONTENTS}"
+            path,
+            f"it is no tar archive that begins with {_CONTENTS}; if it is compressed, unpack it",
         )
     end = max(0, os.fstat(file.fileno()).st_size - 4 * _BLOCK)
     if os.pread(file.fileno(), 4 * _BLOCK, end) != _checksum_trailer(file, end):

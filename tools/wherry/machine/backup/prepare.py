@@ -126,8 +126,12 @@ def prepare_restore(
     etcd = _inspect_target_etcd(directory, target, state, saved, readers, stops)
     in_etcd = etcd.store if etcd else None
     witnesses = _read_current_stores(source, directory, target, [in_etcd, *old.stores], readers)
+    if source.is_own_store:  # it has more than the running member has applied
+        witnesses.insert(0, replace(saved, source=str(directory / "store")))
     store = current_state.choose_current_store(witnesses, saved)
-    gone = {**now.retired, **retired_credentials.retired_credentials(source, directory)}
+    gone = dict(now.retired)
+    if store is None or store.is_same_cluster(saved):  # lone masters of one name have the same id
+        gone |= retired_credentials.retired_credentials(source, directory)
     gone |= {key: name for each in witnesses for key, name in each.retired.items()}
 
     base = in_etcd if in_etcd and request.keeps_objects else saved

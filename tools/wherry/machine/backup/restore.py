@@ -33,7 +33,7 @@ from wherry.machine.data_directory import MOVE, REPLACED
 from wherry.machine.init import PRIVATE
 from wherry.machine.life_cycle import Stage, begin_stage, end_stage, is_in_stage, stage_marker_file
 from wherry.machine.masters.address_files import read_masters
-from wherry.machine.masters.replaced_stores import set_store_aside
+from wherry.machine.masters.replaced_stores import replaced_stores, set_store_aside
 from wherry.machine.rotation.credential_files import RECORD
 from wherry.machine.settings.files import adopt_machine_yaml, settings_file
 from wherry.machine.step_back.consequences import PlanEffect, PlanTopic
@@ -97,6 +97,12 @@ def perform_restore(prepared: PreparedRestore, *, recovering: str = "") -> list[
         report.append(_credentials_note(revived, kept=request.keep_credentials))
     if kept:
         report.append(f"What it replaces is kept in {' and '.join(map(str, kept))}.")
+    if older := [
+        path for _, path in sorted(replaced_stores(directory).items()) if path not in kept
+    ]:
+        report.append(
+            f"Earlier runs, also interrupted ones, have kept {', '.join(map(str, older))}."
+        )
     return report
 
 

@@ -54,17 +54,16 @@ def load_source(path: Path, directory: Path, find_key: Callable[[], str]) -> Res
             return RestoreSource(*load_member(path), is_own_store=is_own)
         except ConfigError as error:
             raise ConfigError(f"name a backup or a snapshot instead: {error}") from error
-    if read_head(path).startswith(MAGIC):
+    if _is_snapshot(path):
         return RestoreSource(*load_snapshot(*open_parent_directory(path)))
     with open_archive(path, find_key) as archive:
         return source_of_archive(archive)
 
 
-def read_head(path: Path) -> bytes:
-    """Return the first bytes of the file at `path`, which tell its format."""
+def _is_snapshot(path: Path) -> bool:
     try:
         with path.open("rb") as file:
-            return file.read(1 << 16)
+            return file.read(len(MAGIC)) == MAGIC
     except OSError as error:
         raise ConfigError(f"cannot read {path}: {error.strerror}") from error
 

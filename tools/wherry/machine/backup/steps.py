@@ -29,14 +29,14 @@ from wherry.machine.backup.prepare import (
     prepare_restore,
 )
 from wherry.machine.backup.restore import perform_restore
-from wherry.machine.backup.source import load_source, read_head
+from wherry.machine.backup.source import load_source
 from wherry.machine.datastore.startup_store_check import has_store
 from wherry.machine.install import paths
 from wherry.machine.install.machine_inspection import read_text_or_empty
 from wherry.machine.installer import Installer
 from wherry.machine.life_cycle import Stage, end_stage, is_in_stage, stage_marker_file
-from wherry.machine.recovery.file import RecoveryFile, read_recovery_file
-from wherry.machine.recovery.location import fetch_newest_archive
+from wherry.machine.recovery.file import is_recovery_file, read_recovery_file
+from wherry.machine.recovery.location import fetch_newest_archive, require_location
 from wherry.machine.recovery.rehearsal import as_rehearsal
 from wherry.machine.recovery.volume_restore import restore_volumes
 from wherry.machine.step_back import current_state
@@ -62,12 +62,6 @@ class Consent(Protocol):
         ...
 
 
-def recovery_file_at(path: Path) -> RecoveryFile | None:
-    """Return the recovery file at `path`; None if it is a source of another kind."""
-    is_text = path.is_file() and b"mastersPassword" in read_head(path).replace(b"\0", b"")
-    return read_recovery_file(path) if is_text and path.stat().st_size < 1 << 16 else None
-
-
 def restore_machine(
     path: Path,
     directory: Path,
@@ -82,7 +76,9 @@ def restore_machine(
     Raises:
         ConfigError: the source is unusable, the plan has a refusal, or a step has failed.
     """
-    recovery = recovery_file_at(path)
+    recovery = read_recovery_file(path) if is_recovery_file(path) else None
+    if recovery:
+        require_location(recovery)
     rehearse = request.rehearse
     name = recovery.cluster if recovery else str(path.resolve())
     is_begun = is_in_stage(directory, Stage.RESTORING)

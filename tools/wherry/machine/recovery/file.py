@@ -23,6 +23,7 @@ from wherry.process.config_file import read_config
 PASSWORD: Final = "RESTIC_PASSWORD"  # noqa: S105
 ARCHIVE: Final = f"{ARCHIVE_FOLDER}/wherry.tar"
 """Where the masters' archive lies in the data directory while it is sent."""
+_MAX_BYTES: Final = 1 << 16
 _HOST: Final = r"(?:\w[\w.-]*|\[[0-9a-fA-F:]+\])"
 _USER: Final = r"(?:\w[\w.-]*@)?"
 _FORMS: Final = {
@@ -77,6 +78,23 @@ def read_recovery_file(path: Path) -> RecoveryFile:
     if recovery.location:
         parse_location(recovery.location)
     return recovery
+
+
+def is_recovery_file(path: Path) -> bool:
+    """Tell a recovery file, also one in UTF-16, from an archive, a snapshot or a directory."""
+    try:
+        is_small = path.is_file() and path.stat().st_size < _MAX_BYTES
+        return is_small and b"mastersPassword" in path.read_bytes().replace(b"\0", b"")
+    except OSError:
+        return False  # whoever reads it next says why
+
+
+def refuse_to_replace_recovery_file(path: Path) -> None:
+    """Raise `ConfigError` if `path`, to which a backup is to be saved, is a recovery file."""
+    if is_recovery_file(path):
+        raise ConfigError(
+            f"{path} is a recovery file, which opens the backups: choose another name"
+        )
 
 
 def volumes_password_of(masters_password: str) -> str:

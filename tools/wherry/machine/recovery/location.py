@@ -27,17 +27,22 @@ async def list_snapshots(data: dict[str, bytes]) -> list[ResticSnapshot]:
         raise ConfigError(f"cannot open {redact_location(restic.repository)}: {error}") from error
 
 
+def require_location(recovery: RecoveryFile) -> None:
+    """Raise `ConfigError` if the file was written without a location."""
+    if not recovery.location:
+        raise ConfigError(
+            "this recovery file names no backup location, and only opens the archives of 'wherry "
+            "backup': restore such an ARCHIVE, and name this file with --recovery-file"
+        )
+
+
 async def list_archives(recovery: RecoveryFile) -> list[ResticSnapshot]:
     """Return the masters' archives, oldest first; those dated in the future count as the oldest.
 
     Raises:
         ConfigError: there is none.
     """
-    if not recovery.location:
-        raise ConfigError(
-            "this recovery file names no backup location, and only opens the archives of 'wherry "
-            "backup': restore such an ARCHIVE, and name this file with --recovery-file"
-        )
+    require_location(recovery)
     if found := await list_snapshots(recovery.masters_secret_data):
         return found
     raise ConfigError(

@@ -76,6 +76,7 @@ async def restore_volumes(
             for node, alive in zip(others, answers, strict=True)
             if not alive
         ]
+        await _release_subnets_at(api, address, here)
         await _wait_for_node(api, here)
         world = await _read_cluster_state(api)
         fates = decide_fates(world, here, silent, lost_nodes)
@@ -147,10 +148,12 @@ def decide_fates(
 ) -> dict[str, Fate]:
     """Return what becomes of each other node; `lost` has those that the owner has given up.
 
+    They may name the old master, whose name this machine has taken.
+
     Raises:
         ConfigError: one of `lost` answers, or is unknown.
     """
-    if wrong := sorted(set(lost) - set(silent)):
+    if wrong := sorted(set(lost) - {here, *silent}):
         why = "answers" if wrong[0] in world.nodes else "does not exist"
         names = ", ".join(silent) or "none"
         raise ConfigError(f"--lost-node: node {wrong[0]} {why}; the silent nodes are: {names}")
@@ -175,6 +178,14 @@ async def _list_objects(api: Api, kind: Kind) -> list[Json]:
 async def _annotate_pvc(api: Api, namespace: str, claim: str, key: str, value: str | None) -> None:
     patch = orjson.dumps({"metadata": {"annotations": {key: value}}})
     await api.patch(kinds.PERSISTENT_VOLUME_CLAIM, claim, patch, namespace)
+
+
+async def _release_subnets_at(api: Api, address: str, here: str) -> None:
+    """Delete the subnet lease of a lost node whose address this machine has now."""
+    for lease in await _list_objects(api, kinds.SUBNET_LEASE):
+        if lease.get("PublicIP") == address and lease.get("node") != here:
+            with suppress(NotFoundError):
+                await api.delete(kinds.SUBNET_LEASE, lease["metadata"]["name"])
 
 
 async def _wait_for_node(api: Api, name: str) -> None:

@@ -69,6 +69,7 @@ class PlanTopic(Enum):
     """The kind of thing."""
 
     PRESENT = auto()
+    CLUSTER = auto()
     ETCD_QUOTA = auto()
     LAST_WRITES = auto()
     USER = auto()
@@ -201,6 +202,8 @@ def _compare_stores(present: ClusterState, result: ClusterState) -> Iterator[Con
     if now is then:
         return
     is_other = now is not None and bool(then.objects) and not now.is_same_cluster(then)
+    if is_other:
+        yield Consequence(PlanEffect.LOST, PlanTopic.CLUSTER)
     if now is None or not now.is_current or is_other:
         yield Consequence(PlanEffect.UNKNOWN, PlanTopic.PRESENT)
         yield from _consequences_for(PlanEffect.HAS_ACCESS, PlanTopic.USER, then.users)

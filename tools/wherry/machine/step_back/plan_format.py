@@ -25,6 +25,7 @@ _SHORTENED: Final = (
 )
 _SUBJECTS: Final = {
     PlanTopic.PRESENT: "the present state",
+    PlanTopic.CLUSTER: "the cluster that is here now",
     PlanTopic.ETCD_QUOTA: "etcd's quota",
     PlanTopic.POD_SECURITY: "Pod Security level of",
     PlanTopic.ADDON: "add-on",
@@ -37,7 +38,8 @@ _EXPLANATIONS: Final = {
     (
         PlanEffect.UNKNOWN,
         PlanTopic.PRESENT,
-    ): "it is absent or unreadable, so no losses can be listed from it",
+    ): "the store of the source's cluster is absent or unreadable, so later changes are not listed",
+    (PlanEffect.LOST, PlanTopic.CLUSTER): "the source is of another one",
     (
         PlanEffect.UNKNOWN,
         PlanTopic.ETCD_QUOTA,
