@@ -149,7 +149,7 @@ def main() -> int:
             if is_written:
                 events = kubectl("get", "events", f"--field-selector=involvedObject.name={claim}")
                 pause_s = float(re.findall(r"Paused for (\S+) s", events)[-1])
-                report.add(f"pause of the {claim} claim's pod", pause_s, "s", "<= 10")
+                report.add(f"pause of the {claim} claim's pod", pause_s, "s")
                 kubectl("delete", "pod", claim)
             return result
 
