@@ -97,6 +97,7 @@ class PlayedBackups:
                 clock=SystemClock(),
                 restic=self._repository,
                 pods=pods,
+                holder=None,
                 world=self._world,
                 task=task,
                 id=task.metadata.uid[:8] + secrets.token_hex(2),

@@ -107,7 +107,7 @@ def test_backups_of_a_database_under_writes_restore_with_the_right_sum(
         begun = bank.transfers(volume)
         until(lambda begun=begun: bank.transfers(volume) > begun, "transfers")
         pauses.append(pause_of(volume("backup", "data")))
-        volume("restore", "data", "--whole-set")
+        volume("restore", "data")
         assert bank.transfers(volume) > begun
         assert bank.audited(volume) == [*bank.intact, str(total)]
     print(f"{name}, {megabytes} MB: pauses of {pauses} s")
@@ -189,7 +189,7 @@ def test_pvc_without_annotation_is_saved_in_the_stop_that_its_companion_asks_for
     volume.kubectl("annotate", "pvc", "wal", "backup.wherry.io/stop=true")
     assert "whose pods were stopped" in volume("backup", "data")
     volume.kubectl("scale", "deploy/app", "--replicas=0")
-    volume("restore", "data", "--whole-set")
+    volume("restore", "data")
     assert steps_behind(volume.path("data"), volume.path("wal")) in (0, 1)
 
 
@@ -252,7 +252,7 @@ def test_longest_pause_fails_no_probe_and_its_copy_is_a_last_resort(volume: Back
     assert (good[-2:], last[-2:]) == (["crash-consistent", "complete"], ["live", "incomplete"])
     assert "could not be copied at one moment" in volume.why()
     assert "has a newer copy that is incomplete" in volume.warns("verify", "data")
-    assert f"restored the backup of {good[1]}" in volume("restore", "data", "--whole-set")
+    assert f"restored the backup of {good[1]}" in volume("restore", "data")
 
 
 @pytest.mark.release
