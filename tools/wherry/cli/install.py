@@ -201,7 +201,7 @@ def command(
     with as_root("install"):
         if server is not None:
             refuse_own_cluster(installer.data_dir, token)
-        elif daily_backup and not (plain_backup or source):
+        elif daily_backup and not (plain_backup or source or _is_only_a_node(installer.data_dir)):
             key_for_backup(installer.data_dir, plain_flag="--plain-backup")
         if source is not None:
             # The real cluster loses nothing by a rehearsal, so nobody is asked.
@@ -291,6 +291,10 @@ def _print_dry_run(installer: Installer, server: str | None) -> None:
     if server is not None:
         click.echo(_describe_join(server, wanted))
     click.echo("\n".join([*map(steps.describe, plan_install(wanted, facts)), NOTHING_CHANGED]))
+
+
+def _is_only_a_node(directory: Path) -> bool:
+    return "master" not in last_settings(directory).role
 
 
 def _describe_join(server: str, wanted: DesiredInstallation) -> str:
