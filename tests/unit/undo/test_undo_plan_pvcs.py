@@ -418,3 +418,13 @@ def test_pvc_with_data_returns_although_its_stateful_set_waits_for_a_lost_one():
     plan = make_plan(situation(claims, desired=WORKLOAD["desired"], makers=makers))
     assert plan.steps[-1].needs == (PVC, WAL)
     assert [step.ref for step in plan.filter_by_consents([])[0]] == [CONFIG, PVC]
+
+
+def test_advice_names_the_newest_copy_also_if_a_successor_has_had_it_last():
+    """A restore has brought back the PVC `u1`, whose files an undo had given to `u2`."""
+    own = structs.replace(kept_files(), id="older", deleted_at=1.0, expires_at=None)
+    later = structs.replace(
+        own, id="newer", deleted_at=2.0, claim_uid="u2", former_owners=own.owners
+    )
+    (step,) = plan_for(DeletedClaim(pvc(), other_files=[later, own])).steps
+    assert "--kept --replace --id newer" in str(step.data)

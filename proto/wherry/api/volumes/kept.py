@@ -97,6 +97,10 @@ class KeptVolume(msgspec.Struct, frozen=True, kw_only=True):
         """The `owner_key` of each volume that has had these files, the earliest first."""
         return (*self.former_owners, f"{self.volume}/{self.claim_uid}")
 
+    def has_belonged_to(self, claim_uid: str) -> bool:
+        """Tell whether that PVC has had these files, also before an undo gave them to another."""
+        return any(key.endswith(f"/{claim_uid}") for key in self.owners)
+
     @property
     def may_return(self) -> bool:
         """Whether these may be the last files of their owners, which nothing has replaced."""

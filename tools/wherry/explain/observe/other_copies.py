@@ -84,7 +84,7 @@ def _newest_files(claim: ObjectMeta, kept: Sequence[KeptVolume]) -> KeptVolume |
     named = [each for each in kept if each.claim == claim.name and not each.restored_into]
 
     def rank(entry: KeptVolume) -> tuple[bool, float]:
-        return any(key.endswith(f"/{claim.uid}") for key in entry.owners), entry.deleted_at
+        return entry.has_belonged_to(claim.uid), entry.deleted_at
 
     return max(named, key=rank, default=None)
 
