@@ -126,6 +126,14 @@ in_store() {
 }
 is_on_etcd() { [ ! -d "$dir/m1/wherry/store" ]; }
 
+# is_well MACHINE: its status is OK, or warns only that there are exactly two masters.
+is_well() {
+  local said
+  said=$(on "$1" wherry status) && return
+  echo "$said"
+  [ "$(grep -cE '^(WARNING|CRITICAL) ' <<< "$said")" = 1 ] && grep -q '^WARNING .*add a third' <<< "$said"
+}
+
 member_id() { in_store member list | awk -F', ' -v name="$1" '$3 == name {print $1}'; }
 has_vote() { is_on_etcd || in_store member list | grep ", $1, .*false$"; }
 

@@ -129,7 +129,7 @@ class Owner:
 
     def await_status(self) -> None:
         for machine in self.masters:
-            self.run(f"within on {machine} wherry status", "status becomes OK")
+            self.run(f"within is_well {machine}", "status becomes OK")
 
     def check_join(self) -> None:
         self.join("m4", "status is OK only if a master can join")
