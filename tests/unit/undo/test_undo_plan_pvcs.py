@@ -23,7 +23,7 @@ from support.objects.undo import (
 from wherry.api import kinds as k
 from wherry.api.objects.storage import BOUND_BY_CONTROLLER
 from wherry.api.volumes import backup
-from wherry.api.volumes.kept import DISPLACED, RESTORED_FROM, KeptVolume
+from wherry.api.volumes.kept import DISPLACED, FORMER_CLAIMS, RESTORED_FROM, KeptVolume
 from wherry.undo import pvc_plan
 from wherry.undo.plan import make_plan
 from wherry.undo.pvc_data_source import BackupSource, DeletedClaim, LostData, RetainedVolume
@@ -428,3 +428,7 @@ def test_advice_names_the_newest_copy_also_if_a_successor_has_had_it_last():
     )
     (step,) = plan_for(DeletedClaim(pvc(), other_files=[later, own])).steps
     assert "--kept --replace --id newer" in str(step.data)
+
+    # After that restore, the undo must not go on to advise the older copy.
+    refilled = successor(notes={RESTORED_FROM: "u3", FORMER_CLAIMS: "u0,u1"})
+    assert not plan_for(DeletedClaim(pvc(), other_files=[own]), refilled).missing

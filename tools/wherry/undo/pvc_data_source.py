@@ -19,7 +19,7 @@ from wherry.api import Json
 from wherry.api.objects.storage import SELECTED_NODE
 from wherry.api.times import format_time
 from wherry.api.volumes import backup
-from wherry.api.volumes.kept import RESTORED_FROM, KeptVolume
+from wherry.api.volumes.kept import FORMER_CLAIMS, RESTORED_FROM, KeptVolume
 from wherry.control.explanation import Ref
 from wherry.undo.user_written_fields import (
     UNDONE,
@@ -216,7 +216,11 @@ def static_volume_name(claim: Json) -> str:
 def has_files_of(claim: Json, former: Json) -> bool:
     """Tell whether a claim has got the volume or the kept files of a deleted one."""
     volume = claim["spec"].get("volumeName")
-    is_restored = annotations_of(claim).get(RESTORED_FROM) == uid_of(former)
+    notes = annotations_of(claim)
+    is_restored = uid_of(former) in (
+        notes.get(RESTORED_FROM),
+        *notes.get(FORMER_CLAIMS, "").split(","),
+    )
     return is_restored or bool(volume and volume == former["spec"].get("volumeName"))
 
 

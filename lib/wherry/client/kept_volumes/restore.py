@@ -25,7 +25,7 @@ from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM
 from wherry.api.objects.storage import SELECTED_NODE, PersistentVolumeClaim
 from wherry.api.volumes import backup
 from wherry.api.volumes.claim_hold import HOLD, Record, record_of
-from wherry.api.volumes.kept import RESTORED_FROM, RESTORING, KeptReply, KeptVolume
+from wherry.api.volumes.kept import FORMER_CLAIMS, RESTORED_FROM, RESTORING, KeptReply, KeptVolume
 from wherry.client.claim_hold import (
     Hold,
     HoldBusyError,
@@ -278,7 +278,9 @@ class _Restore:
             claim = await self._read(target)
             if (record_of(claim.metadata) or Record()).id != target.hold.id:
                 raise RestoreError(f"the hold on PVC {target.name} has expired or was removed")
-            await self._annotate(claim, {RESTORING: target.kept.id, RESTORED_FROM: None})
+            await self._annotate(
+                claim, {RESTORING: target.kept.id, RESTORED_FROM: None, FORMER_CLAIMS: None}
+            )
             target.marked = True
         return ""
 
@@ -311,7 +313,8 @@ class _Restore:
         # The patch may succeed without an answer.
         kept = target.kept
         target.held = False
-        done = {RESTORED_FROM: kept.claim_uid, SELECTED_NODE: kept.node}
+        former = ",".join(key.rpartition("/")[2] for key in kept.former_owners) or None
+        done = {RESTORED_FROM: kept.claim_uid, FORMER_CLAIMS: former, SELECTED_NODE: kept.node}
         await self._annotate(await self._read(target), {RESTORING: None, HOLD: None, **done})
         target.marked = False
         self._say(f"PVC {target.name} has its kept files on node {kept.node}")
