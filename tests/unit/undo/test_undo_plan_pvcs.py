@@ -432,3 +432,11 @@ def test_advice_names_the_newest_copy_also_if_a_successor_has_had_it_last():
     # After that restore, the undo must not go on to advise the older copy.
     refilled = successor(notes={RESTORED_FROM: "u3", FORMER_CLAIMS: "u0,u1"})
     assert not plan_for(DeletedClaim(pvc(), other_files=[own]), refilled).missing
+
+
+def test_no_older_copy_is_advised_while_a_node_may_have_the_last_files():
+    older = structs.replace(kept_files(), expires_at=None)
+    silent = DeletedClaim(pvc(), other_files=[older], unchecked="node n2 cannot be asked")
+    (step,) = plan_for(silent).steps
+    assert "cannot be asked" in str(step.data)
+    assert "--kept --replace" not in str(step.data)

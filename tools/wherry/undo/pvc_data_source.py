@@ -153,7 +153,8 @@ def _describe_loss(ref: Ref, found: DeletedClaim, unusable: str) -> str:
     text = f"{unusable or cause}, and it has no backup"
     if found.other_files:
         text += f". 'wherry volume list --kept -n {ref.namespace}' shows other files of that name"
-    if own := [each for each in found.other_files if each.has_belonged_to(uid_of(found.claim))]:
+    own = [each for each in found.other_files if each.has_belonged_to(uid_of(found.claim))]
+    if own and not found.unchecked:  # a node that does not answer may have newer files
         newest = max(own, key=lambda each: each.deleted_at)
         text += (
             f". For its own files of {format_time(newest.deleted_at)}: wherry volume restore "
