@@ -495,7 +495,7 @@ class RaftNode(Generic[R]):
         self._on_join(name, peer, reply)
 
     def on_removed(self) -> None:
-        remedy = "to bring a master back, run 'wherry join --again'"
+        remedy = "to bring it back, run 'wherry join --again', or move its store directory aside"
         self._fail(RemovedError(f"{REMOVED}; {remedy}"))
 
     def receive_snapshot(self, member: str, chunk: msg.SnapshotChunk) -> None:

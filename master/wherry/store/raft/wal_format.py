@@ -65,7 +65,8 @@ def data_lost_error(finding: str) -> CorruptError:
     return CorruptError(
         f"{finding}; this member's disk lost data. The only master: restore a backup or a "
         "snapshot with 'wherry restore FILE', see 'wherry docs restore'. One of several: while a "
-        "quorum of the others is up, run 'wherry join --again' to get all data from them"
+        "quorum of the others is up, run 'wherry join --again' to get all data from them. For a "
+        "store that runs by itself, move its data directory (store/) aside"
     )
 
 
