@@ -204,7 +204,7 @@ def write_manifests(directory: Path, enabled: Sequence[Addon]) -> None:
 def keep_backups(flags: Values, given: Values, directory: Path) -> Values:
     """Return a machine's `flags` with the add-on `backup` still on, unless the owner ends it.
 
-    Nobody notices that backups have ended until one is needed. So if the last start in the data
+    An owner may miss the end of backups until one is needed. So if the last start in the data
     `directory` had the add-on, only `--disable backup` or an empty `--enable` among the `given`
     flags removes it.
     """
