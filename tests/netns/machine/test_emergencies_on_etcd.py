@@ -32,7 +32,8 @@ def test_status_names_a_master_that_runs_another_cluster(owner):
     owner.run("stop m2; on m2 wherry restore /var/lib/wherry/store; start m2")
     await_critical(owner, "m1", "m2 .* runs another cluster: it serves from a store of its own")
 
-    owner.run("stop m2; lose_disk m2; echo --address=192.168.56.12 > $dir/m2/flags; start m2")
+    flags = "printf '%s\\n' --role=master --address=192.168.56.12 > $dir/m2/flags"
+    owner.run(f"stop m2; lose_disk m2; {flags}; start m2")
     await_critical(owner, "m1", "m2 .* runs another cluster: its certificate is from another")
 
     owner.run("stop m2")

@@ -145,7 +145,7 @@ def test_new_master_takes_over_a_healthy_etcd(machines: Machines, etcd: Etcd):
     assert "logged in" in as_bob(m1, "get", "secrets")
 
     for title, is_newest in (("Back up and restore", False), ("Undo a restore", True)):
-        follow(f"etcd.md#{title}", m1)
+        follow(f"etcd.md#{title}", m1, sudo="")  # sudo would drop the reader's yes
         assert has_today(m1) == is_newest
         assert "logged in" in as_bob(m1, "get", "secrets")
     m1.destroy()
