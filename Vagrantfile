@@ -157,10 +157,12 @@ module Wherry
   # A file of a machine's data directory; empty if it is missing.
   def read(machine, name)
     path = "#{DATA_DIR}/#{name}"
+    output(machine, "if [ -e #{path} ]; then cat #{path}; fi")
+  end
+
+  def output(machine, line)
     text = +""
-    machine.communicate.sudo("if [ -e #{path} ]; then cat #{path}; fi") do |stream, data|
-      text << data if stream == :stdout
-    end
+    machine.communicate.sudo(line) { |stream, data| text << data if stream == :stdout }
     text
   end
 
@@ -217,7 +219,8 @@ module Wherry
 
   class CopyToken < Vagrant.plugin("2", :provisioner)
     def provision
-      token = Wherry.read(Wherry.require_master(machine), "join.token").strip
+      create = Wherry.command("token.sh", { "WHERRY_NAME" => NODE[:name] })
+      token = Wherry.output(Wherry.require_master(machine), create).strip
       raise Error, "The master has no join token. Run `vagrant provision`." if token.empty?
 
       Vagrant::Util::CredentialScrubber.sensitive(token)

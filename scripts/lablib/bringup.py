@@ -42,9 +42,13 @@ from lablib.steps import Steps
 from lablib.waiting import until
 from wherry.client.clock import SystemClock
 from wherry.machine.certificates.front_proxy import ensure_front_proxy
+from wherry.machine.certificates.key_pairs import KeyPairFiles
 from wherry.machine.masters.address_files import write_address_files
 from wherry.machine.pki_layout import addon_identity
 from wherry.machine.ranges import ClusterRanges
+from wherry.pki.certificates import issue
+from wherry.pki.node_subjects import helper_subjects
+from wherry.pki.subject import KeyPair
 
 READY_S: Final = 180.0
 NODES_READY_S: Final = 180.0
@@ -335,8 +339,22 @@ def _init(layout: Layout) -> None:
         layout.run_of(host).mkdir(parents=True, exist_ok=True)
         directory = layout.data_of(host)
         directory.mkdir(parents=True, exist_ok=True)
-        for name in ("pki", "tokens.csv"):
-            (directory / name).symlink_to(layout.data / name)
+        (directory / "tokens.csv").symlink_to(layout.data / "tokens.csv")
+        if host.role is Role.NODE:
+            _write_node_pki(layout.pki, directory / "pki", host.name)
+        else:
+            (directory / "pki").symlink_to(layout.pki)
+
+
+def _write_node_pki(shared: Path, own: Path, node: str) -> None:
+    """Link the lab's keys into `own`, but issue the proxy's and DNS's in the name of `node`."""
+    own.mkdir(mode=0o700)
+    ca = KeyPair((shared / "ca.crt").read_bytes(), (shared / "ca.key").read_bytes())
+    for name, subject in helper_subjects(node).items():
+        KeyPairFiles(own).replace(name, issue(ca, subject, now_s=SystemClock().now()))
+    for file in shared.iterdir():
+        if not (own / file.name).exists():
+            (own / file.name).symlink_to(file)
 
 
 def fill_registry(layout: Layout, warn: Callable[[str], None] = print) -> None:

@@ -7,7 +7,7 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from wherry.pki.certificates import certificate_hosts, identity
+from wherry.pki.certificates import certificate_hosts, helper_node, identity
 from wherry.pki.subject import Subject
 
 _ENTRY: Final = re.compile(
@@ -45,4 +45,5 @@ def subject_of(certificate: bytes) -> Subject:
         certificate_hosts(certificate),
         server=ExtendedKeyUsageOID.SERVER_AUTH in uses,
         client=ExtendedKeyUsageOID.CLIENT_AUTH in uses,
+        node=helper_node(certificate),
     )

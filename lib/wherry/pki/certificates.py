@@ -27,6 +27,7 @@ BACKDATE_S: Final = 300
 """A new certificate is valid from this much earlier, for hosts whose clocks are behind."""
 CA_BACKDATE_DAYS: Final = 730
 """The same for an authority, which outlasts a clock that was ahead at a cluster's first start."""
+_OF_NODE: Final = "wherry:node:"
 
 PublicKey = ec.EllipticCurvePublicKey | rsa.RSAPublicKey | ed25519.Ed25519PublicKey
 """Types of public keys that can be certified; Wherry's own keys are EC P-256."""
@@ -156,6 +157,19 @@ def identity(certificate: bytes) -> tuple[str, tuple[str, ...]]:
     return (names[-1] if names else ""), groups
 
 
+def helper_node(certificate: bytes) -> str:
+    """Return `Subject.node` of a PEM or DER certificate; "" if it names no node."""
+    with allow_long_names():
+        subject = _load(certificate).subject
+    units = (str(a.value) for a in subject.get_attributes_for_oid(NameOID.ORGANIZATIONAL_UNIT_NAME))
+    return next((unit.removeprefix(_OF_NODE) for unit in units if unit.startswith(_OF_NODE)), "")
+
+
+def issued_at_s(certificate: bytes) -> int:
+    """Return when Wherry has issued a PEM or DER certificate, in Unix seconds."""
+    return int(_load(certificate).not_valid_before_utc.timestamp()) + BACKDATE_S
+
+
 def user_uid(certificate: bytes) -> str:
     """Return Kubernetes' UID attribute in the subject of a PEM or DER certificate, or "".
 
@@ -189,6 +203,7 @@ def is_valid_for_subject(
     until = datetime.fromtimestamp(now_s, UTC) + timedelta(days=left_days)
     return (
         identity(certificate) == (subject.user, subject.groups)
+        and subject.node in ("", helper_node(certificate))
         and set(certificate_hosts(certificate)) == set(subject.hosts)
         and _load(certificate).not_valid_after_utc > until
     )
@@ -227,7 +242,8 @@ def distinguished_name(subject: Subject, extras: ExtraSubjectNames = NO_EXTRAS) 
     if not subject.user:
         raise ValueError("the common name is empty")
     groups = [(NameOID.ORGANIZATION_NAME, group) for group in subject.groups]
-    pairs = [*extras.attributes, *groups, (NameOID.COMMON_NAME, subject.user)]
+    units = [(NameOID.ORGANIZATIONAL_UNIT_NAME, _OF_NODE + subject.node)] if subject.node else []
+    pairs = [*extras.attributes, *units, *groups, (NameOID.COMMON_NAME, subject.user)]
     with allow_long_names():
         return x509.Name([x509.NameAttribute(oid, text, _validate=False) for oid, text in pairs])
 

@@ -7,6 +7,7 @@ approves the requests; all three use this module.
 
 import re
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
 from typing import Final
 
 from wherry.pki.subject import Subject
@@ -37,8 +38,10 @@ HELPERS: Final[Mapping[str, Subject]] = {
     "dns": Subject("system:kube-dns"),
 }
 """The processes beside the agent, by the names of their files. The overlay uses the agent's."""
+HELPER_OF_USER: Final = {subject.user: name for name, subject in HELPERS.items()}
 SIGNED_HELPERS: Final = (*HELPERS.values(), Subject("system:kube-overlay"))
-"""A node of 0.6.0 joins and renews only if it also gets the last one, which has no rights."""
+"""A node of 0.6.0 renews only if it also gets the last one, which has no rights."""
+_FOR_NODE: Final = f"{BOOTSTRAPPERS}:node:"
 
 _NAME = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
 _MAX_NAME = 64 - len(NODE_PREFIX)
@@ -60,7 +63,22 @@ def node_certificate_subjects(name: str, address: str) -> dict[str, Subject]:
 
     The agent's certificate comes first.
     """
-    return {f"agent-{name}": node_subject(name, address), **HELPERS}
+    return {f"agent-{name}": node_subject(name, address), **helper_subjects(name)}
+
+
+def helper_subjects(node: str) -> dict[str, Subject]:
+    """Return the subjects of the proxy and DNS on `node`, by file name."""
+    return {name: replace(subject, node=node) for name, subject in HELPERS.items()}
+
+
+def token_group(node: str) -> str:
+    """Return the group of a join token that was made for `node`; such a group has no dots."""
+    return _FOR_NODE + node.replace(".", ":")
+
+
+def nodes_of_token(groups: Iterable[str]) -> list[str]:
+    """Return the nodes for which a join token with these groups was made; [] for any new one."""
+    return [g.removeprefix(_FOR_NODE).replace(":", ".") for g in groups if g.startswith(_FOR_NODE)]
 
 
 def why_invalid_node_name(name: str) -> str:

@@ -13,10 +13,15 @@ class KeyPair:
 
 @dataclass(frozen=True, slots=True)
 class Subject:
-    """The subject of a certificate: user, groups, and the addresses of a server."""
+    """The subject of a certificate: user, groups, and the addresses of a server.
+
+    `node` is the node whose proxy or DNS has the certificate. It is an organisational unit, which
+    Kubernetes ignores, so the roles of all nodes' proxies are bound to one user.
+    """
 
     user: str
     groups: tuple[str, ...] = ()
     hosts: tuple[str, ...] = ()
     server: bool = False
     client: bool = True
+    node: str = ""

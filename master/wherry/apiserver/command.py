@@ -482,6 +482,7 @@ def registry_config(flags: ApiServerFlags) -> RegistryConfig:
         node_ports=(int(first), int(last)),
         dns_ip=str(ranges[0][DNS_OFFSET]),
         root_ca=read_text(flags.client_ca_file),
+        revokes_nodes=True,
         authors=flags.keeps_history,
         tokens=flags.service_accounts.load_config(),
     )

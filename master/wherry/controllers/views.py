@@ -313,6 +313,7 @@ class SigningRequestSpec(View, frozen=True):
     usages: list[str] = []
     username: str = ""
     groups: list[str] = []
+    extra: dict[str, list[str]] = {}
 
 
 class SigningRequestStatus(View, frozen=True):

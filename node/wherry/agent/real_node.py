@@ -20,6 +20,7 @@ from wherry.agent.node.node_and_lease import NodeIdentity, pressure_problem
 from wherry.agent.node.orphans import OrphanCleaner
 from wherry.agent.node.ownership import MachineIdentity, NodeOwnership
 from wherry.agent.node.problem_condition import ProblemCondition
+from wherry.agent.node.removal import NodeRemoval
 from wherry.agent.node.resource_housekeeping import NodeResources, ResourceSettings
 from wherry.agent.node.service_sync import ServiceSyncMonitor
 from wherry.agent.node.shutdown.graceful import GracefulShutdown, ShutdownFlags
@@ -298,6 +299,13 @@ class NodeAgent:
             lambda: self._nodes.get(identity.name),
             self.agent.heartbeat,
         )
+        self._removal = NodeRemoval(
+            identity.name,
+            api,
+            self.agent,
+            is_current=lambda: self._nodes.is_current and self._pods.is_current,
+            has_node=lambda: self._nodes.get(identity.name) is not None,
+        )
         self.resources: NodeResources = NodeResources(
             config.resources,
             config.root,
@@ -379,7 +387,7 @@ class NodeAgent:
 
         A later outage of the API servers does not make it unready.
         """
-        if reason := self._ownership.not_ready_reason():
+        if reason := self._removal.problem() or self._ownership.not_ready_reason():
             return reason
         if not self._pods.synced.is_set():
             return "the node's pods have not been listed yet"
@@ -389,7 +397,9 @@ class NodeAgent:
     def register_health_checks(self, health: Health) -> None:
         """Register the agent's readiness check and problem reports with `health`."""
         health.add_check("pods", self.not_ready_reason)
-        health.add_problem("node", self.agent.heartbeat.health_problem)
+        health.add_problem(
+            "node", lambda: self._removal.problem() or self.agent.heartbeat.health_problem()
+        )
         health.add_problem("second-machine", self._ownership.problem)
         health.add_problem("runtime", self.agent.runtime_problem)
         health.add_problem("disk", self._disks.problem)
@@ -420,6 +430,7 @@ class NodeAgent:
         self._freezer.thaw(self.storage.volumes.pod_uids())
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._ownership.run(), name="ownership")
+            tasks.create_task(self._removal.run(), name="removal")
             await self._ownership.may_start.wait()
             for component in (
                 self._disks,

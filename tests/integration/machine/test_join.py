@@ -186,7 +186,9 @@ def refused(argv: list[str], directory: Path) -> str:
 def test_unknown_join_token_is_rejected(cluster: HollowCluster, tmp_path: Path) -> None:
     _, _, ca_hash = token(cluster).split(".")
     argv = arguments(cluster, tmp_path, f"abcdef.0123456789abcdef.{ca_hash}")
-    assert "the cluster does not accept the token abcdef: Unauthorized" in refused(argv, tmp_path)
+    assert "the cluster does not accept the token abcdef, which may have expired" in refused(
+        argv, tmp_path
+    )
 
 
 def test_expired_join_token_is_rejected(cluster: HollowCluster, tmp_path: Path) -> None:
@@ -205,7 +207,9 @@ def test_expired_join_token_is_rejected(cluster: HollowCluster, tmp_path: Path) 
     assert cluster.ask(url, method="POST", body=secret)[0] == 201
     ca_hash = token(cluster).rpartition(".")[2]
     argv = arguments(cluster, tmp_path, f"aaaaaa.0123456789abcdef.{ca_hash}")
-    assert "the cluster does not accept the token aaaaaa: Unauthorized" in refused(argv, tmp_path)
+    assert "the cluster does not accept the token aaaaaa, which may have expired" in refused(
+        argv, tmp_path
+    )
     until(lambda: cluster.ask(f"{url}/bootstrap-token-aaaaaa")[0] == 404, "the token cleaner")
     secret["stringData"] = {**fields, "expiration": format_time(CLOCK.now() + 600)}
     assert cluster.ask(url, method="POST", body=secret)[0] == 201

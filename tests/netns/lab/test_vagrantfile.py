@@ -27,6 +27,7 @@ STUBS = {
         mkdir -p /var/lib/wherry/pki; cd /var/lib/wherry; env > settings
         cp -p "$WHERRY_TOKEN_FILE" pki/ca.crt
     """,
+    "token.sh": '[ "$WHERRY_NAME" = node ] && cat /var/lib/wherry/join.token || true',
     "proof.sh": 'echo "proof of $*"; [ ! -e /var/lib/wherry/broken ]',
 }
 """The token stands for the CA too, so a node that gets another token is of another cluster."""

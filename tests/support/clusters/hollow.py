@@ -123,9 +123,9 @@ def first_port(rng: random.Random | None = None) -> int:
     return claim_row(len(PORTS) + 1, rng=rng)  # and one for the process of an add-on
 
 
-def command(directory: Path, first_port: int, *more: str) -> list[str]:
+def command(directory: Path, first_port: int, *more: str, ephemeral: bool = True) -> list[str]:
     """Return the command line after `wherry`."""
-    flags = ["--runtime", "hollow", "--nodes", str(NODES), "--ephemeral"]
+    flags = ["--runtime", "hollow", "--nodes", str(NODES), *(["--ephemeral"] if ephemeral else [])]
     return ["up", *flags, "--data-dir", str(directory), "--ports-from", str(first_port), *more]
 
 
@@ -135,6 +135,7 @@ def hollow_cluster(
     *more: str,
     python: Sequence[str] = (sys.executable,),
     environment: Mapping[str, str] | None = None,
+    ephemeral: bool = True,
 ) -> Iterator[HollowCluster]:
     """Start a cluster, wait until it is ready, and stop it by its pid in the end.
 
@@ -143,12 +144,13 @@ def hollow_cluster(
         more: Further flags of `wherry up`.
         python: How to run the interpreter.
         environment: Of the process; None is ours.
+        ephemeral: False gives it a store on disk, and the files of a lasting master.
     """
     log = directory / "up.log"
     rng = random.Random()
     for _ in range(_ATTEMPTS):
         first = first_port(rng)
-        argv = [*python, "-m", "wherry.cli", *command(directory, first, *more)]
+        argv = [*python, "-m", "wherry.cli", *command(directory, first, *more, ephemeral=ephemeral)]
         with (
             log.open("wb") as output,
             forks.popen(

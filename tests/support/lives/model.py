@@ -7,8 +7,9 @@ stay. A backup is a copy of the values. A restore brings a value back only as th
     fact               goes back                               if its plan says
     Secret             unless etcd's objects are kept          lost, reverted or undeleted
     fence              the same                                protection ends, if it ends
-    CA, join token     unless the credentials are kept         access returns, or lost
+    CA                 unless the credentials are kept         access returns, or lost
     encryption key     unless credentials or objects are kept  access returns, or protection ends
+    join token         may end; an ended one returns only if the present is unknown
     a user's token     a removed user's only if the present is unknown, and then with `has access`
 
 A plan that calls the present unknown covers every other change, but may say so only where a disk
@@ -53,7 +54,6 @@ class Fact(NamedTuple):
 Values = Mapping[Fact, str]
 KEY: Final = Fact(Kind.ENCRYPTION_KEY)
 CREDENTIALS: Final = (Kind.USER_TOKEN, Kind.JOIN_TOKEN, Kind.CERTIFICATE)
-_ROTATIONS: Final = {Kind.JOIN_TOKEN: "token", Kind.CERTIFICATE: "ca"}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -82,6 +82,8 @@ def allowed_values(fact: Fact, now: str, step: StepBack) -> set[str]:
     then = step.saved.get(fact, REFUSED if fact.kind in CREDENTIALS else ABSENT)
     if fact.kind is Kind.USER_TOKEN:
         return _allowed_for_user(fact, now, then, step)
+    if fact.kind is Kind.JOIN_TOKEN:
+        return {REFUSED, now, *([then] if UNKNOWN in step.plan else [])}
     return {then if _may_go_back(fact, then, step) else now}
 
 
@@ -99,7 +101,7 @@ def _may_go_back(fact: Fact, then: str, step: StepBack) -> bool:
                 line = "protection ends: encryption secrets"
             return not (step.keeps_credentials or step.keeps_objects) and step.says(line)
         case _:
-            return not step.keeps_credentials and _replaces(_ROTATIONS[fact.kind], step)
+            return not step.keeps_credentials and _replaces("ca", step)
 
 
 def _replaces(credential: str, step: StepBack) -> bool:

@@ -340,6 +340,8 @@ class Owner:
         grace = "" if credential == "token" else " --grace 0s"
         said = self.complete(machine, f"wherry rotate {credential} --timeout 3m{grace}")
         self.values |= dict.fromkeys(self.facts(kind), REFUSED)
+        if kind is Kind.CERTIFICATE:  # every join token has the hash of the CA
+            self.values |= dict.fromkeys(self.facts(Kind.JOIN_TOKEN), REFUSED)
         if kind is not Kind.USER_TOKEN:
             self.copy_credential(kind)
         if "wherry user add" in said:

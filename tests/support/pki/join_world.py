@@ -34,6 +34,7 @@ from wherry.controllers.certificates.approval_policy import (
     CertificateOrder,
     certificate_to_issue,
     judge_node_csr,
+    requested_node,
 )
 from wherry.controllers.views import SigningRequest
 from wherry.machine.certificates.signing_request import CreateGetApi
@@ -145,7 +146,7 @@ class JoinCluster:
 
     def _decide(self, given: dict[str, Any]) -> dict[str, Any]:
         csr = msgspec.json.decode(orjson.dumps(given), type=SigningRequest)
-        verdict = judge_node_csr(csr, RESERVED)
+        verdict = judge_node_csr(csr, RESERVED, is_taken=requested_node(csr) in self.nodes)
         if verdict is None:
             return {}
         conditions = [{"type": verdict.type_, "status": "True", "message": verdict.message}]

@@ -21,10 +21,12 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from support.apiserver.registry_world import World, in_world
 from support.objects.workloads import NOW, meta
-from support.virtual_loop import EPOCH_S
+from support.virtual_loop import EPOCH_S, VirtualClock
 from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST as CSR
 from wherry.api.kinds import ENDPOINTS, NAMESPACE, NODE, SERVICE
 from wherry.api.times import format_time
+from wherry.apiserver.access.authentication.client_certificates import ClientCertificateVerifier
+from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.serving.san_publisher import sync_certificate_names
 from wherry.apiserver.verbs import ApiRequest, User
 from wherry.controllers.certificates import cleaner
@@ -33,6 +35,7 @@ from wherry.controllers.certificates.approval_policy import (
     certificate_to_issue,
     judge_node_csr,
     lifetime_s,
+    requested_node,
 )
 from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
@@ -42,7 +45,7 @@ from wherry.machine.pki_layout import ClusterHost, certificate_subjects
 from wherry.pki.bundle import subject_of
 from wherry.pki.certificates import certificate_hosts as hosts_of
 from wherry.pki.certificates import create_ca, create_key, identity, issue
-from wherry.pki.node_subjects import API_CLIENT, HELPERS, SIGNER, node_subject, usages
+from wherry.pki.node_subjects import API_CLIENT, HELPERS, SIGNER, node_subject, token_group, usages
 from wherry.pki.request import certificate_matches_key, create_request, signed_by, validity
 from wherry.pki.subject import Subject
 from wherry.store.rpc.framed_connections import PeerIdentity
@@ -50,6 +53,7 @@ from wherry.store.rpc.server import may_use_store
 
 KEY = create_key()
 JOINING = User("system:bootstrap:abcdef", ("system:bootstrappers", "system:authenticated"))
+FOR_TAKEN = replace(JOINING, groups=(*JOINING.groups, token_group("taken.example")))
 N1 = User("system:node:n1", ("system:nodes", "system:authenticated"))
 ADMIN = User("kubernetes-admin", ("system:masters", "system:authenticated"))
 JOE = User("joe", ("devs", "system:authenticated"))
@@ -108,18 +112,25 @@ def hosts(*more: str, name: str = "n1") -> Subject:
 @pytest.mark.parametrize(
     ("user", "subject", "more", "decision"),
     [
-        # Who joins gets a node's certificates, whatever the node is called.
+        # Who joins gets a node's certificate, whatever the node is called.
         (JOINING, SUBJECT, {}, "Approved"),
         (JOINING, node_subject("host.example.org", "fd00::1"), {}, "Approved"),
         (JOINING, hosts(), {}, "Approved"),
         (JOINING, hosts("n1", "10.0.0.11", "192.168.0.11"), {}, "Approved"),
         (JOINING, SUBJECT, {"usages": ["client auth", "key encipherment"]}, "Approved"),
-        (JOINING, PROXY, {}, "Approved"),
-        (JOINING, Subject("system:kube-overlay"), {}, "Approved"),
-        (JOINING, HELPERS["dns"], {}, "Approved"),
+        # A certificate that names no node could never be revoked.
+        (JOINING, PROXY, {}, "a join token gets only an agent's certificate"),
+        (JOINING, Subject("system:kube-overlay"), {}, "gets only an agent's certificate"),
+        (JOINING, HELPERS["dns"], {}, "gets only an agent's certificate"),
+        # The name of a Node or a master is taken, also without a host name in the request.
+        (JOINING, hosts(name="taken.example"), {}, "'wherry token create --node taken.example'"),
+        (JOINING, hosts(name="m1"), {}, "has a master's name"),
+        (FOR_TAKEN, hosts(name="taken.example"), {}, "Approved"),
+        (FOR_TAKEN, SUBJECT, {}, "this token is for the node taken.example, not n1"),
         # A node gets its own again, and its helpers', and no other node's.
         (N1, SUBJECT, {}, "Approved"),
         (N1, PROXY, {}, "Approved"),
+        (N1, Subject("system:kube-overlay"), {}, "Approved"),
         (N1, node_subject("n2", "10.0.0.12"), {}, "system:node:n1 may not request"),
         # Nobody else is decided about here.
         (JOE, SUBJECT, {}, None),
@@ -187,7 +198,8 @@ def hosts(*more: str, name: str = "n1") -> Subject:
 def test_csr_is_approved_or_denied_by_requester_and_subject(
     user: User, subject: Subject, more: dict[str, Any], decision: str | None
 ) -> None:
-    verdict = judge_node_csr(seen(request(user, subject, **more)), RESERVED)
+    csr = seen(request(user, subject, **more))
+    verdict = judge_node_csr(csr, RESERVED, is_taken=requested_node(csr) == "taken.example")
     if decision is None:
         assert verdict is None
     elif decision == "Approved":
@@ -351,6 +363,54 @@ def test_a_joining_node_gets_its_certificate() -> None:
     in_world(run)
 
 
+def holder(certificate: bytes) -> User:
+    """Return the user that an API server sees in a certificate."""
+    known = ClientCertificateVerifier(VirtualClock()).certificate_user(certificate)
+    assert known is not None
+    return known.user
+
+
+def test_certificates_follow_a_node_through_deletion_and_a_new_join() -> None:
+    async def run(w: World) -> None:
+        members = w.registry.members
+
+        async def obtain(user: User, subject: Subject) -> User | str:
+            status = await answer(w, user, subject)
+            await w.api.delete(CSR, "x")
+            if "certificate" not in status:
+                return status["conditions"][-1]["message"]
+            return holder(base64.b64decode(status["certificate"]))
+
+        def revoked(*users: User) -> list[bool]:
+            return [bool(members.why_revoked(each)) for each in users]
+
+        shared = holder(issue(CA, PROXY, now_s=w.clock.now()).certificate)  # as from 0.6.0
+        async with managed(w):
+            await w.create(NODE, name="old")
+            agent = await obtain(JOINING, SUBJECT)
+            await w.create(NODE, name="n1")
+            proxy = await obtain(agent, replace(PROXY, node="old"))  # the signer decides the node
+            assert revoked(agent, proxy, shared) == [False, False, False]
+
+            await w.api.delete(NODE, "old")
+            await asyncio.sleep(1)
+            assert revoked(agent, proxy, shared) == [False, False, True]
+
+            await w.api.delete(NODE, "n1")
+            await w.create(NODE, name="n1")  # as git may
+            await asyncio.sleep(1)
+            assert revoked(agent, proxy) == [True, True]
+            assert "Node n1 was deleted" in await obtain(agent, SUBJECT)
+
+            for_n1 = replace(JOINING, groups=(*JOINING.groups, token_group("n1")))
+            successor = await obtain(for_n1, SUBJECT)
+            assert revoked(agent, proxy, successor) == [True, True, False]
+            assert "another machine has joined as n1" in await obtain(agent, PROXY)
+            assert revoked(await obtain(successor, PROXY)) == [False]
+
+    in_world(run, config=RegistryConfig(revokes_nodes=True))
+
+
 def test_overreaching_csr_is_denied_with_a_reason() -> None:
     async def run(w: World) -> None:
         async with managed(w):
@@ -385,9 +445,10 @@ def test_node_csr_for_a_master_address_is_denied() -> None:
         (JOINING, node_subject("m2", "10.0.0.11"), None),
         (JOINING, node_subject("k8s.example.org", "10.0.0.11"), None),
         (JOINING, node_subject("n2", "10.0.0.2"), None),
-        (JOINING, node_subject("n1", "192.0.2.7"), None),
-        (JOINING, SUBJECT, ("n1", "10.0.0.11")),
-        (JOINING, node_subject("n1", "127.0.0.1"), ("n1",)),
+        (JOINING, node_subject("n3", "192.0.2.7"), None),
+        (JOINING, node_subject("n3", "10.0.0.11"), ("n3", "10.0.0.11")),
+        (JOINING, node_subject("n3", "127.0.0.1"), ("n3",)),
+        (JOINING, SUBJECT, None),  # the Node exists
         (N1, node_subject("n1", "10.0.0.2"), None),
         (N1, node_subject("n1", "192.0.2.7"), ("n1",)),  # its address has become a --tls-san
     ],

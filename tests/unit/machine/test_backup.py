@@ -110,7 +110,7 @@ def test_multi_master_backup_restores_as_a_single_master_with_a_new_name(master,
     before = tree(master)
     after = tree(new)
     same = [name for name in before if name.startswith(("pki", "manifests", "agent/pod"))]
-    for name in (*same, "tokens.csv", "join.token", "admin.kubeconfig"):
+    for name in (*same, "tokens.csv", "admin.kubeconfig"):
         assert after[name] == before[name]
         assert name.endswith(".crt") or stat.S_IMODE((new / name).stat().st_mode) == 0o600
     assert read_masters(new) == ClusterFile((ClusterHost("n", "127.0.0.3"),), {"ports-from": 7000})

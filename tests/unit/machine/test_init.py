@@ -218,11 +218,9 @@ def test_invalid_tls_san_values_are_rejected(text: str) -> None:
         parse_sans([text])
 
 
-def test_the_join_token_is_known_to_the_api_servers(tmp_path: Path) -> None:
+def test_a_new_cluster_has_no_token_that_lasts(tmp_path: Path) -> None:
     initialise_cluster(cluster(tmp_path, ONE), now_s=NOW_S)
-    ident, secret, fingerprint = (tmp_path / "join.token").read_text().strip().split(".")
-    assert f"{ident}.{secret}," in (tmp_path / "tokens.csv").read_text()
-    assert len(fingerprint) == 64
+    assert (tmp_path / "tokens.csv").read_text() == ""
 
 
 @pytest.mark.parametrize("text", ["x", "x=", "x=host", "x=1.2.3"])

@@ -10,7 +10,6 @@ from wherry.api.errors import ConfigError
 from wherry.apiserver.access.authentication.authenticator import read_token_file
 from wherry.cli.init import command
 from wherry.machine.init import ClusterInitOptions, initialise_cluster
-from wherry.machine.join.join_token import find_pinned_ca, parse_token
 from wherry.machine.masters.address_files import write_masters
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.pki_layout import ClusterHost
@@ -37,14 +36,6 @@ def all_work(directory: Path, now_s: float = NOW_S) -> bool:
         and certificate_matches_key(path.read_bytes(), path.with_suffix(".key").read_bytes())
         for path in directory.glob("pki/*.crt")
     )
-
-
-def join_token_works(directory: Path) -> bool:
-    token = parse_token((directory / "join.token").read_text().strip())
-    find_pinned_ca((directory / "pki/ca.crt").read_bytes(), token.ca_hash)
-    text = (directory / "tokens.csv").read_text()
-    groups = {user.name: user.groups for user in read_token_file(text).values()}
-    return token.bearer in text and "system:bootstrappers" in groups[token.user]
 
 
 @pytest.mark.parametrize(
@@ -91,9 +82,8 @@ def test_a_certificate_that_cannot_be_written_leaves_the_old_pair(tmp_path: Path
 def test_lost_ca_certificate_is_recreated_from_its_key(tmp_path: Path) -> None:
     start(tmp_path)
     (tmp_path / "pki/ca.crt").unlink()
-    assert start(tmp_path) == ["pki/ca.crt", "join.token", "admin.kubeconfig"]
+    assert start(tmp_path) == ["pki/ca.crt", "admin.kubeconfig"]
     assert all_work(tmp_path)
-    assert join_token_works(tmp_path)
 
 
 def test_new_ca_reissues_all_leaf_certificates(tmp_path: Path) -> None:
@@ -111,40 +101,21 @@ def test_empty_sa_key_is_an_error_and_is_not_overwritten(tmp_path: Path) -> None
         start(tmp_path)
 
 
-@pytest.mark.parametrize(
-    ("name", "empty"), [("join.token", 0), ("join.token", 1), ("tokens.csv", 0)]
-)
-def test_lost_token_file_is_recreated_from_its_counterpart(
-    tmp_path: Path, name: str, empty: int
-) -> None:
-    start(tmp_path)
-    if name != "tokens.csv":
-        with (tmp_path / "tokens.csv").open("a") as file:
-            file.write("of-ann,ann,ann\n")
-    before = files(tmp_path)
-    (tmp_path / name).unlink()
-    if empty:
-        (tmp_path / name).touch()
-    assert start(tmp_path) == [name]
-    assert files(tmp_path) == before
-
-
-@pytest.mark.parametrize("text", ["of-ann,ann,ann", "# users, ours\nof-ann;ann;ann\n"])
-def test_a_join_token_is_added_to_the_tokens_of_users(tmp_path: Path, text: str) -> None:
-    (tmp_path / "tokens.csv").write_text(text)
-    start(tmp_path)
-    assert (tmp_path / "tokens.csv").read_text().startswith(text)
-    assert join_token_works(tmp_path)
-
-
-@pytest.mark.parametrize("left", ["", "of-ann,ann,ann\n"])
-def test_a_revoked_join_token_stays_revoked(tmp_path: Path, left: str) -> None:
-    start(tmp_path)
-    revoked = parse_token((tmp_path / "join.token").read_text().strip()).bearer
-    (tmp_path / "tokens.csv").write_text(left)
-    start(tmp_path)
-    assert revoked not in (tmp_path / "tokens.csv").read_text()
-    assert left or join_token_works(tmp_path)
+@pytest.mark.parametrize("delimiter", [",", ";", "\t"])
+@pytest.mark.parametrize("end", ["\n", "\r\n"])
+def test_the_join_token_of_an_earlier_release_ends_and_users_stay(tmp_path, delimiter, end):
+    rows = [
+        "# people",
+        'aaaaaa.aaaaaaaaaaaaaaaa,system:bootstrap:aaaaaa,2,"system:bootstrappers"',
+        "secret,ann,1",
+        '"bbbbbb.bbbbbbbbbbbbbbbb","system:bootstrap:bbbbbb",3,"system:bootstrappers"',
+    ]
+    file = tmp_path / "tokens.csv"
+    file.write_bytes(end.join(rows).replace(",", delimiter).encode("utf-8-sig"))
+    assert "tokens.csv" in start(tmp_path)
+    assert [user.name for user in read_token_file(file.read_text()).values()] == ["ann"]
+    assert file.stat().st_mode & 0o777 == 0o600
+    assert start(tmp_path) == []
 
 
 def test_init_on_a_master_takes_its_defaults_from_the_cluster(tmp_path: Path) -> None:

@@ -202,7 +202,9 @@ def test_unknown_bootstrap_token_is_rejected(tmp_path: Path) -> None:
     async def main() -> None:
         cluster = JoinCluster(VirtualClock())
         old = replace(cluster.token, secret="f" * 16)
-        with pytest.raises(ConfigError, match="does not accept the token abcdef: invalid bearer"):
+        with pytest.raises(
+            ConfigError, match=r"does not accept the token abcdef, .*: invalid bearer"
+        ):
             await joining(cluster, tmp_path, token=old).run("n1")
         assert cluster.made == 0
         await joining(cluster, tmp_path).run("n1")
@@ -259,7 +261,10 @@ def test_the_name_of_a_node_that_is_ready_is_refused(tmp_path: Path) -> None:
         assert not (tmp_path / "second").exists()
         for ready in ("Unknown", "False"):  # as after it was installed anew
             cluster.nodes["n1"] = node(ready)
-            await joining(cluster, tmp_path / ready).run("n1")
+            with pytest.raises(ConfigError, match="'wherry token create --node n1'"):
+                await joining(cluster, tmp_path / ready).run("n1")
+        del cluster.nodes["n1"]
+        await joining(cluster, tmp_path / "Unknown").run("n1")
         cluster.nodes["n1"] = node("True")  # now it is this machine, which may change its address
         await joining(cluster, tmp_path / "Unknown").run("n1", "10.0.0.12")
 

@@ -51,7 +51,6 @@ def shared(cluster: JoinCluster) -> dict[str, bytes]:
         "pki/ca.key": cluster.ca.key,
         "pki/sa.key": cluster.ca.key,
         "tokens.csv": b"tokens",
-        "join.token": b"a node's",
         "cluster.yaml": format_cluster(ClusterFile((M1,), FLAGS)),
     }
 

@@ -11,7 +11,6 @@ import msgspec
 import pytest
 
 from wherry.api.errors import ConfigError
-from wherry.apiserver.access.authentication.authenticator import read_token_file
 from wherry.apiserver.access.authentication.tokens import (
     InvalidTokenError,
     TokenConfig,
@@ -20,8 +19,6 @@ from wherry.apiserver.access.authentication.tokens import (
 from wherry.client.clock import SystemClock
 from wherry.machine.certificates.key_pairs import KeyPairFiles
 from wherry.machine.init import ClusterInitOptions, initialise_cluster
-from wherry.machine.join import token_files
-from wherry.machine.join.join_token import ca_fingerprint, parse_token
 from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.process_plan import PORTS, MachineConfig
 from wherry.machine.rotation.credential_files import RECORD, apply_step_to_master, create_credential
@@ -176,8 +173,6 @@ def test_masters_one_step_apart_accept_each_others_certificates(machine: Machine
         certificate = (machine.pki_directory / name).read_bytes()
         assert issued_by(certificate, new), name
         assert subject_of(certificate) == subject_of(before[name])
-    token = parse_token((machine.directory / "join.token").read_text())
-    assert token.ca_hash == ca_fingerprint(new)
     # The next start finds nothing to mend, so admin.kubeconfig has followed, too.
     assert (
         initialise_cluster(ClusterInitOptions(machine.directory, (HOST,), (HOST,)), now_s=NOW) == []
@@ -197,24 +192,6 @@ def test_masters_one_step_apart_accept_each_others_tokens(machine: MachineConfig
     with pytest.raises(InvalidTokenError):
         issuers[-1].verify(token_of(issuers[0]), now=NOW)
     assert [len(issuer.json_web_key_set()["keys"]) for issuer in issuers] == [1, 2, 2, 2, 1]
-
-
-@pytest.mark.parametrize("delimiter", [",", ";", "\t"])
-def test_new_join_token_replaces_old_join_tokens_and_keeps_user_tokens(delimiter: str) -> None:
-    rows = [
-        "# people",
-        "secret,ann,1",
-        'aaaaaa.aaaaaaaaaaaaaaaa,system:bootstrap:aaaaaa,2,"system:bootstrappers"',
-        '"bbbbbb.bbbbbbbbbbbbbbbb",renamed,3,"system:bootstrappers"',
-    ]
-    ca = create_ca("ca", now_s=NOW).certificate
-    tokens = "\r\n".join(rows).replace(",", delimiter)
-    new = token_files.replace_join_token(
-        tokens, f"bbbbbb.{'b' * 16}.hash\n", ca, f"cccccc.{'c' * 16}"
-    )
-    users = read_token_file(new["tokens.csv"]).values()
-    assert [user.name for user in users] == ["ann", "system:bootstrap:cccccc"]
-    assert parse_token(new["join.token"]).ident == "cccccc"
 
 
 def test_master_starts_after_a_crash_between_writing_ca_key_and_certificate(

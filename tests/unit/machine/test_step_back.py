@@ -41,6 +41,15 @@ FENCED = {"namespaces/blog": stored(labels={"wherry.io/fenced": "true"})}
 BINDING = "rolebindings/blog/wherry-user-bob"
 TOKEN = "secrets/wherry-users/bob"
 JOIN = "secrets/kube-system/bootstrap-token-abcdef"
+STANDING = stored(labels={"wherry.io/join-token": "true"})
+N1 = {"minions/n1": stored()}
+EARLY = "2027-01-01T00:00:00Z"
+LATE = "2027-02-01T00:00:00Z"
+
+
+def record(**data):
+    body = stored(labels={"wherry.io/node-record": "true"}) | {"data": data}
+    return {"configmaps/kube-system/wherry-node-n1": body}
 
 
 def store_of(objects):
@@ -59,7 +68,7 @@ def plan_restore(saved, present, *, keeps_keys=False):
     edits = revocations(now, then, keeps_keys=keeps_keys)
     result = ClusterState(store=edit_store(then, edits, {}, EncryptionPolicy())[0])
     return plan_step_back(
-        ClusterState(store=now), result, RestoreEnvironment(revoked=keys_to_report(edits))
+        ClusterState(store=now), result, RestoreEnvironment(revoked=keys_to_report(edits, then))
     )
 
 
@@ -92,6 +101,11 @@ def plan_restore(saved, present, *, keeps_keys=False):
             [f"access returns: {BINDING}", "undeleted: namespaces/blog"],
         ),
         ({JOIN: stored()}, {}, [f"stays revoked: {JOIN}"]),
+        ({JOIN: STANDING}, {JOIN + "x": STANDING}, []),
+        (N1 | record(notBefore=EARLY), N1 | record(notBefore=EARLY, proxy="true"), []),
+        (N1, record(removed=LATE), ["stays revoked: node n1"]),
+        (N1 | record(notBefore=EARLY), record(removed=LATE), ["stays revoked: node n1"]),
+        (record(removed=EARLY), N1 | record(notBefore=LATE), ["lost: nodes/n1"]),
         ({"serviceaccounts/a/ci": stored()}, {}, ["access returns: serviceaccounts/a/ci"]),
         ({"roles/a/\x1b[2J": stored()}, {}, [r"access returns: roles/a/\x1b[2J"]),
         (
@@ -100,6 +114,7 @@ def plan_restore(saved, present, *, keeps_keys=False):
             [
                 "unknown: the present state",
                 "has access: user bob",
+                "has access: each node that was removed since",
                 "lost: the cluster that is here now",
                 "lost: namespaces/kube-system",
             ],
@@ -108,6 +123,27 @@ def plan_restore(saved, present, *, keeps_keys=False):
 )
 def test_restore_plan_lists_differences_between_backup_and_present(saved, present, lines):
     assert lines_of(plan_restore(saved, present)) == lines
+
+
+@pytest.mark.parametrize(
+    ("saved", "present", "kept"),
+    [
+        ({}, record(removed=LATE), {"removed": LATE}),  # it has joined and left since
+        (record(notBefore=EARLY), record(notBefore=LATE), {"notBefore": LATE}),
+        (record(removed=LATE), record(notBefore=EARLY), {"removed": LATE}),  # an older disk
+    ],
+)
+def test_a_restore_keeps_the_later_record_of_a_node(saved, present, kept):
+    then = store_of(saved)
+    edits = revocations(store_of(present), then, keeps_keys=True)
+    result = edit_store(then, edits, {}, EncryptionPolicy())[0]
+    assert result.objects["/registry/configmaps/kube-system/wherry-node-n1"].body["data"] == kept
+
+
+def test_a_rollback_names_the_removed_nodes_that_get_in_again():
+    present = ClusterState(store=store_of(record(removed=LATE)))
+    plan = plan_step_back(present, replace(present, release=NEIGHBOUR))
+    assert (lines_of(plan), plan.needs_consent) == (["access returns: node n1"], True)
 
 
 def test_rotated_token_is_not_reverted_when_keys_are_kept():

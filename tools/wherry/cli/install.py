@@ -1,7 +1,7 @@
 """`wherry install`: make this machine a cluster, or a member of one, that survives a reboot.
 
 wherry install                                   a master that is a node, too
-wherry install --join 192.168.1.10 --token T     a node of that master's cluster
+wherry install --join 192.168.1.10               a node of that master's cluster
 wherry install --enable ingress                  again: upgrade, and change one setting
 wherry install --rollback                        back to the version before the last upgrade
 wherry install --restore recovery.yaml           the cluster of a backup location, with its volumes
@@ -30,6 +30,7 @@ from wherry.cli.confirmation_flags import (
     LostNodeFlag,
     RecoveryFileFlag,
 )
+from wherry.client.clock import SystemClock
 from wherry.machine.backup.archive_key import key_for_backup
 from wherry.machine.backup.prepare import RestoreRequest
 from wherry.machine.backup.steps import restore_machine
@@ -49,6 +50,7 @@ from wherry.machine.join.join_entry_point import join_cluster
 from wherry.machine.join.join_token import parse_token
 from wherry.machine.join.own_cluster import refuse_own_cluster
 from wherry.machine.join.rest_client import parse_address
+from wherry.machine.join.standing_token import JoinTokenKeeper
 from wherry.machine.kubectl.fit import kubectl_advice
 from wherry.machine.kubectl.program import find_kubectl
 from wherry.machine.member_firewall.access import read_access
@@ -77,12 +79,12 @@ def command(
     server: Annotated[
         str | None, "A master of the cluster to join.", Flag("--join", metavar="ADDRESS")
     ] = None,
-    token: Annotated[str | None, "Its join.token, or a token of 'wherry token create'."] = None,
-    token_file: Annotated[
-        Path | None,
-        FILE,
-        "A file with the token, which other users then cannot see in the process list.",
+    token: Annotated[
+        str | None,
+        "A master's join.token, or a token of 'wherry token create'. Other users can see it in "
+        "the process list.  [default: ask for it]",
     ] = None,
+    token_file: Annotated[Path | None, FILE, "A file with the token."] = None,
     source: Annotated[
         Path | None,
         FILE,
@@ -228,6 +230,9 @@ def _install(installer: Installer, *, joining: bool = False) -> None:
     """Install or upgrade this machine, also after a `wherry restore`."""
     wanted, facts = installer.start()
     forget_inherited_mirror(wanted.data_dir)
+    if wanted.master:  # `wherry up` may be a moment later, and scripts read the file next
+        server = f"{wanted.address}:{_secure_port(wanted)}"
+        asyncio.run(JoinTokenKeeper(wanted.data_dir, server, SystemClock()).renew())
     # The first installation on a machine that `wherry join` has prepared ends a join, too.
     is_worker_new = not wanted.master and not facts.installed.has_run_pods
     is_ready = _check_peers(wanted, joining=joining or is_worker_new)
@@ -347,12 +352,18 @@ def _read_join_token(server: str | None, token: str | None, file: Path | None) -
         if token is not None or file is not None:
             raise click.UsageError("a token needs --join ADDRESS")
         return ""
-    if (token is None) == (file is None):
-        raise click.UsageError("--join needs one of --token and --token-file")
-    text = (read_text(file) if file else token or "").strip()
     parse_address(server)
+    if token is None and file is None and sys.stdin.isatty():
+        token = click.prompt("Token (a master's join.token)", hide_input=True, err=True)
+    if (token is None) == (file is None):
+        raise click.UsageError("--join needs one of --token-file and --token, or a terminal")
+    text = (read_text(file) if file else token or "").strip()
     parse_token(text)
     return text
+
+
+def _secure_port(wanted: DesiredInstallation) -> int:
+    return next(port for name, _, port in wanted.listeners if name == "secure")
 
 
 def _next_steps_lines(
@@ -362,7 +373,7 @@ def _next_steps_lines(
     if not wanted.master:
         yield f"this node {state}; on a master: sudo kubectl get nodes"
         return
-    port = next(port for name, _, port in wanted.listeners if name == "secure")
+    port = _secure_port(wanted)
     found = find_kubectl(read_record())
     kubectl = "sudo kubectl"
     own_kubeconfig = Path("~root/.kube/config").expanduser()
@@ -378,8 +389,8 @@ def _next_steps_lines(
         yield f"start some: {kubectl} annotate --overwrite {node}"
         yield "end it: sudo wherry uninstall --purge"
     else:
-        yield f"add a node: sudo wherry install --join {wanted.address}:{port} --token TOKEN"
-        yield f"TOKEN is in {wanted.data_dir / 'join.token'}"
+        yield f"add a node: sudo wherry install --join {wanted.address}:{port}"
+        yield f"it asks for the token in {wanted.data_dir / 'join.token'}, which changes daily"
     if guess := checks.describe_address_guess(wanted, facts):
         yield f"warning: {guess}"
     yield from packages.manual_install_hints(facts.missing_programs(wanted), facts.manager)

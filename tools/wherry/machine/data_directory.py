@@ -61,7 +61,9 @@ class DataDirectoryEntry:
 
 ENTRIES: Final = (
     DataDirectoryEntry("admin.kubeconfig", "the administrator's access", saved=True),
-    DataDirectoryEntry("join.token", "what `wherry join` needs on another machine", saved=True),
+    DataDirectoryEntry(
+        "join.token", "what `wherry join` needs on another machine; a new one every day", saved=True
+    ),
     DataDirectoryEntry(
         "tokens.csv", 'static bearer tokens: `token,user,uid,"group1,group2"`', saved=True
     ),

@@ -1,9 +1,9 @@
-"""Makes the authority, certificates, tokens and kubeconfig of a cluster.
+"""Makes the authority, certificates, token file and kubeconfig of a cluster.
 
 Run again it keeps what is there and adds what is missing, so that a node can be added and a
 run that was killed can be repeated. A certificate is issued anew when it no longer names what it
 should (a master was added), is about to expire, is not valid yet, or lacks its key; the keys of the
-authority and of ServiceAccount tokens are never overwritten, nor is a line of `tokens.csv`.
+authority and of ServiceAccount tokens are never overwritten, nor is a user's line of `tokens.csv`.
 The API server's certificate keeps the names that it has, as k3s' does, so
 that `--tls-san` is given once; without `pki/apiserver.crt` the next run starts from none. Only
 a lone master's former address is dropped, so that a node can have it (ADR 105).
@@ -11,7 +11,6 @@ a lone master's former address is dropped, so that a node can have it (ADR 105).
 
 import ipaddress
 import re
-import secrets
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -81,7 +80,7 @@ class ClusterInitOptions:
 def initialise_cluster(
     cluster: ClusterInitOptions, *, now_s: float, renew: bool = False
 ) -> list[str]:
-    """Create or complete a cluster's CA, certificates, tokens and admin kubeconfig.
+    """Create or complete a cluster's CA, certificates, token file and admin kubeconfig.
 
     Return the names of the files written. With `renew`, valid certificates are reissued too.
 
@@ -107,7 +106,8 @@ def initialise_cluster(
         )
         _ensure_leaf_certificates(writer, ca, wanted, now_s)
         _ensure_signing_key(writer)
-        _ensure_bootstrap_token(writer, ca)
+        if prepare_token_file(cluster.directory):
+            writer.written.append(token_files.TOKENS)
         _ensure_admin_kubeconfig(writer, cluster, ca)
     except OSError as error:
         raise ConfigError(f"cannot write {cluster.directory}: {error.strerror}") from error
@@ -210,17 +210,18 @@ def _ensure_signing_key(writer: _InitFileWriter) -> None:
         )
 
 
-def _ensure_bootstrap_token(writer: _InitFileWriter, ca: KeyPair) -> None:
-    """Make sure that `join.token` and its bootstrap token's line in `tokens.csv` exist."""
-    tokens, join = (
-        None if writer.is_missing(name) else read_text(writer.directory / name)
-        for name in (token_files.TOKENS, token_files.JOIN)
-    )
-    fresh = f"{secrets.token_hex(3)}.{secrets.token_hex(8)}"
-    for name, text in token_files.complete_token_files(
-        tokens, join or "", ca.certificate, fresh
-    ).items():
-        writer.write(name, text.encode(), PRIVATE)
+def prepare_token_file(directory: Path) -> bool:
+    """Make sure that `tokens.csv` exists and has no join token; tell whether it was written.
+
+    Raises:
+        ConfigError, OSError: it cannot be read or written.
+    """
+    path = directory / token_files.TOKENS
+    before = read_text(path) if path.exists() else None
+    after = token_files.without_join_tokens(before or "")
+    if after != before:
+        atomic_write(path, after.encode(), mode=PRIVATE)
+    return after != before
 
 
 def _sans_to_keep(cluster: ClusterInitOptions) -> list[str]:

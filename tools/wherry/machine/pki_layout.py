@@ -4,7 +4,6 @@
     DIR/pki/sa.key                   signs ServiceAccount tokens
     DIR/pki/NAME.crt NAME.key        one pair for each identity below
     DIR/tokens.csv                   static tokens: token,user,uid,"group,..."
-    DIR/join.token                   what `wherry join` wants to hear
     DIR/admin.kubeconfig             for kubectl
 
 The names are those of kubeadm where it has one. `certificate_subjects` is pure.
@@ -14,11 +13,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from wherry.pki.node_subjects import (
-    HELPERS,
     HOLLOW_NODES,
     LOCAL_NAMES,
     NODES,
     SERVICE_NAMES,
+    helper_subjects,
     node_subject,
     unique_hosts,
 )
@@ -76,7 +75,8 @@ def certificate_subjects(
         "apiserver-kubelet-client": Subject("system:apiserver", ("system:masters",)),
         "scheduler": Subject("system:kube-scheduler"),
         "controller-manager": Subject("system:kube-controller-manager"),
-        **HELPERS,
+        # Of several nodes, each asks for its own at its first `wherry up`.
+        **helper_subjects(nodes[0].name if len(nodes) == 1 else ""),
         **{addon_identity(name): Subject(addon_user(name)) for name in addons},
         "admin": Subject("kubernetes-admin", ("system:masters",)),
     }

@@ -5,6 +5,7 @@
     any deleted object     the PVCs and Secrets that it uses, if they were deleted with it
     a PVC                  the ConfigMaps and Endpoints that its pods have made anew, in which
                            Patroni for one notes the identity of its database
+    a Node                 the record that has revoked its certificates
 
 Other PVCs and Secrets that were deleted around that time are only named, with their commands.
 """
@@ -18,6 +19,7 @@ from wherry.api import kinds as k
 from wherry.api.errors import ForbiddenError
 from wherry.api.history import Change
 from wherry.control.explanation import Ref
+from wherry.pki import node_record
 from wherry.undo import target_change
 from wherry.undo.indirect_deletions import IndirectDeletionReader
 from wherry.undo.object_reader import ObjectReader
@@ -158,6 +160,19 @@ class CompanionReader:
                     changes = await self._reader.changes(ref, deletion.time)
                     if not any(e.manager.startswith(target_change.MANAGER) for e in changes):
                         state.nearby_secrets[ref] = undo_command_line(ref)
+
+    async def read_revocation(self) -> None:
+        """Add the record of a deleted Node, without the mark that keeps its machine out."""
+        state = self._state
+        if state.target.kind != k.NODE or not state.desired.get(state.target):
+            return
+        ref = Ref(k.CONFIG_MAP, node_record.record_name(state.target.name), node_record.NAMESPACE)
+        record = await self._reader.get(ref)
+        if record and node_record.REMOVED in record.get("data", {}):
+            data = {key: text for key, text in record["data"].items() if key != node_record.REMOVED}
+            meta = record["metadata"] | {"resourceVersion": "0"}  # it is no stored version
+            state.actual[ref] = record
+            state.desired[ref] = record | {"metadata": meta, "data": data}
 
     async def read_written_by_pods(self) -> None:
         """Add the ConfigMaps and Endpoints that the pods of a deleted PVC have made anew."""

@@ -190,6 +190,8 @@ def _plan_object(plan: UndoPlan, ref: Ref) -> UndoStep | None:
         return None
     if ref.kind == k.SECRET:
         step = _with_secret_details(situation, step)
+    if situation.target.kind == k.NODE and ref.kind == k.CONFIG_MAP:  # its record
+        return replace(step, notes=("the machine's certificates are accepted again",))
     return _with_risk(situation, step)
 
 

@@ -16,6 +16,7 @@ from wherry.api.quantity import parse_quantity
 from wherry.api.volumes import backup
 from wherry.apiserver.access.authorization.rule import parse_role_rules, uncovered_rules
 from wherry.control.explanation import Ref
+from wherry.pki import node_record
 from wherry.undo.user_written_fields import TOKEN
 
 BINDINGS: Final = (k.ROLE_BINDING, k.CLUSTER_ROLE_BINDING)
@@ -75,9 +76,17 @@ def describe_widened_access(ref: Ref, old: Json | None, new: Json, *, is_isolate
         return _describe_wider_policy(old, new["spec"], is_isolated=is_isolated)
     if kind == k.SECRET:
         return "makes a token valid again" if old is None and new.get("type") in _LOGINS else ""
+    if kind == k.CONFIG_MAP and node_record.LABEL in new["metadata"].get("labels", {}):
+        return _describe_readmission(old or new, new)
     if kind.group == MESH_POLICIES and (old or {}).get("spec") != new.get("spec"):
         return "changes which requests the mesh accepts"
     return _describe_weaker_limits(ref, old, new) if old else ""
+
+
+def _describe_readmission(old: Json, new: Json) -> str:
+    was, record = (node_record.parse_record(each.get("data", {})) for each in (old, new))
+    is_wider = was.is_removed or record.not_before_s < was.not_before_s
+    return "makes a node's certificates valid again" if is_wider and not record.is_removed else ""
 
 
 def _describe_wider_role(ref: Ref, old: Json, new: Json) -> str:

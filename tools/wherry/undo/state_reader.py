@@ -129,6 +129,7 @@ class _UndoStateReader:
         ]
         await run_concurrently(list(situation.desired), self._read_details)
         await self._companions.read_written_by_pods()
+        await self._companions.read_revocation()
         await self._claims.read_other_copies()
         objects = (situation.desired | situation.actual).items()
         namespaces = {volume_deletion.storage_namespace(*each) for each in objects} - {""}

@@ -7,7 +7,8 @@ from typing import Any, Final
 
 from wherry.api.errors import UnauthorizedError
 from wherry.apiserver.access.authentication.authenticator import Authenticator
-from wherry.apiserver.access.authentication.client_certificates import CertificateUser
+from wherry.apiserver.access.authentication.client_certificates import CertificateUser, is_of_node
+from wherry.apiserver.access.authentication.node_membership import NodeMembership
 from wherry.apiserver.access.authorization.authorizer import Authorizer
 from wherry.apiserver.access.gate import AuthorizationDecision
 from wherry.apiserver.verbs import RequestAttributes, User
@@ -25,6 +26,7 @@ class AccessGate:
     Args:
         authenticator: Finds the user of a client certificate or bearer token.
         authorizer: Decides whether a user may make a request.
+        members: Knows the nodes that have left; without it no certificate is revoked.
         ready: Tells whether the watch caches hold the RBAC roles. Until then only the group
             system:masters is served.
         tasks: The background tasks that `run()` starts.
@@ -35,11 +37,13 @@ class AccessGate:
         authenticator: Authenticator,
         authorizer: Authorizer,
         *,
+        members: NodeMembership | None = None,
         ready: Callable[[], bool] = lambda: True,
         tasks: Sequence[Callable[[], Coroutine[Any, Any, None]]] = (),
     ) -> None:
         self._authenticator = authenticator
         self._authorizer = authorizer
+        self._members = members
         self._ready = ready
         self._tasks = tasks
 
@@ -55,18 +59,24 @@ class AccessGate:
     async def authenticate(self, certificate: bytes | None, token: str) -> User:
         """Return the user of a client certificate or bearer token, or raise `UnauthorizedError`.
 
-        The reason for a refusal is logged, and not sent to the client.
+        The reason for a refusal is logged, and not sent to the client. Only a node is told that its
+        certificate is revoked, since it has proved to own it.
         """
         try:
-            return await self._authenticator.authenticate(certificate, token)
+            user = await self._authenticator.authenticate(certificate, token)
         except UnauthorizedError as error:
             raise _log_unauthorized(error) from error
+        if self._members is not None and (why := self._members.why_revoked(user)):
+            log.debug("refused %s: %s", user.name, why)
+            raise UnauthorizedError(why)
+        return user
 
     def certificate_user(self, certificate: bytes) -> CertificateUser | None:
         try:
-            return self._authenticator.certificate_user(certificate)
+            known = self._authenticator.certificate_user(certificate)
         except UnauthorizedError as error:
             raise _log_unauthorized(error) from error
+        return None if known is None or is_of_node(known.user) else known
 
     async def review_token(
         self, token: str, audiences: Sequence[str]

@@ -71,7 +71,9 @@ class AuthGate(Protocol):
         ...
 
     def certificate_user(self, certificate: bytes) -> CertificateUser | None:
-        """Return a client certificate's user and cache deadline; None if it names no user.
+        """Return a client certificate's user and cache deadline.
+
+        The result is None if it names no user, or is a node's, which may be revoked at any time.
 
         Raises:
             UnauthorizedError: the certificate has expired, or its authority is not trusted.

@@ -1,7 +1,7 @@
-"""Ends the watches, logs and terminals of a user who was removed.
+"""Ends the watches, logs and terminals of a user or a node that was removed.
 
 In Kubernetes a request that has begun goes on when its ServiceAccount is deleted. Here that holds
-too, except for the accounts of `wherry user add` and those of fenced namespaces.
+too, except for the accounts of `wherry user add` and those of fenced namespaces, and for nodes.
 """
 
 import asyncio
@@ -10,9 +10,11 @@ from contextlib import suppress
 from typing import Any, Final
 
 from wherry.api import kinds
-from wherry.api.errors import WherryError
+from wherry.api.errors import UnauthorizedError, WherryError
 from wherry.api.objects import fence
 from wherry.apiserver.access.authentication.authenticator import ObjectLookup
+from wherry.apiserver.access.authentication.client_certificates import is_of_node
+from wherry.apiserver.access.authentication.node_membership import NodeMembership
 from wherry.apiserver.verbs import User
 from wherry.kinds.catalogue import BUILT_IN
 
@@ -22,10 +24,11 @@ _CHECK_S: Final = 2.0
 
 
 class LongRunningSessions:
-    """The tasks that serve long-running requests of ServiceAccounts, by account name and uid."""
+    """The tasks that serve long-running requests of ServiceAccounts and of nodes."""
 
     def __init__(self) -> None:
-        self._tasks: dict[asyncio.Task[Any], tuple[str, str]] = {}
+        self._tasks: dict[asyncio.Task[Any], tuple[str, str]] = {}  # account name and uid
+        self._of_nodes: dict[asyncio.Task[Any], User] = {}
 
     def register_current_task(self, user: User) -> None:
         """Note that the current task, a connection or a gRPC call, serves `user` from now on."""
@@ -34,11 +37,19 @@ class LongRunningSessions:
             if task not in self._tasks:
                 task.add_done_callback(self._tasks.pop)
             self._tasks[task] = user.name, user.uid
+        elif task is not None and is_of_node(user):
+            if task not in self._of_nodes:
+                task.add_done_callback(self._of_nodes.pop)
+            self._of_nodes[task] = user
 
-    async def run(self, lookup: ObjectLookup) -> None:
-        """Cancel the tasks whose account is gone, until cancelled."""
+    async def run(self, lookup: ObjectLookup, members: NodeMembership | None = None) -> None:
+        """Cancel the tasks whose account is gone or certificate is revoked, until cancelled."""
         while True:
             await asyncio.sleep(_CHECK_S)
+            for task, user in list(self._of_nodes.items()):
+                if members is not None and (why := members.why_revoked(user)):
+                    log.info("closing a request of %s: %s", user.name, why)
+                    task.cancel(UnauthorizedError(why))
             with suppress(WherryError):  # without a store nothing is known to be gone
                 gone = {
                     each
@@ -49,6 +60,11 @@ class LongRunningSessions:
                     if account in gone:
                         log.info("closing a request of %s: the user was removed", account[0])
                         task.cancel()
+
+
+def revocation_of(cancelled: asyncio.CancelledError) -> UnauthorizedError | None:
+    """Return the refusal for which a node's request was cancelled; None for any other cause."""
+    return next((each for each in cancelled.args if isinstance(each, UnauthorizedError)), None)
 
 
 async def _is_account_deleted(user: str, uid: str, lookup: ObjectLookup) -> bool:

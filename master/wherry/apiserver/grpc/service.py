@@ -12,6 +12,7 @@ from wherry.api.clock import Clock
 from wherry.api.errors import BadRequestError, ServiceUnavailableError, StatusError
 from wherry.apiserver.access.gate import AuthGate
 from wherry.apiserver.access.reviews import ReviewHandler
+from wherry.apiserver.access.session_revocation import revocation_of
 from wherry.apiserver.aggregation.aggregator import Aggregator
 from wherry.apiserver.aggregation.grpc_forwarder import Forwarder
 from wherry.apiserver.aggregation.metrics_adapters import ADAPTER, list_metric
@@ -405,6 +406,10 @@ class ClusterService(ClusterServicer):
             )
         except StatusError as error:
             await abort_call(context, error)
+        except asyncio.CancelledError as cancelled:
+            if (refusal := revocation_of(cancelled)) is None:
+                raise
+            await abort_call(context, refusal)  # gRPC sends nothing for a cancelled task
 
 
 def _delete_options(message: Any, uid: str = "", revision: str = "") -> DeleteOptions:

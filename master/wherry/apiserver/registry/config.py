@@ -25,6 +25,9 @@ class RegistryConfig:
     namespace_content: bool = True
     """Create each namespace together with its ServiceAccount `default` and ConfigMap
     `kube-root-ca.crt`."""
+    revokes_nodes: bool = False
+    """Deleting a Node revokes its certificates. A cluster for tests has no machines, and would only
+    show a ConfigMap that Kubernetes lacks."""
     authors: bool = False
     """Each write stores its time and user, for the history."""
     event_ttl_s: int = 3600

@@ -5,13 +5,17 @@ Each verb is implemented in another module of this package; `Registry` wires the
 
 import asyncio
 import random
-from collections.abc import AsyncIterator, Callable, Sequence
-from typing import Any
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from contextlib import aclosing
+from dataclasses import replace
+from typing import Any, cast
 
 import orjson
 
 from wherry.api import Object, kinds
 from wherry.api.clock import Clock
+from wherry.apiserver.access.authentication.node_membership import NodeMembership
+from wherry.apiserver.access.authorization import pod_summary
 from wherry.apiserver.access.authorization.authorizer import Authorizer
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation
 from wherry.apiserver.admission.connect_options import connect_options
@@ -106,6 +110,7 @@ class Registry:
         )
         self._compacted = compacted
         self._compactor = Compactor(store, interval_s=self.config.compact_s)
+        self.members = NodeMembership(self.caches) if self.config.revokes_nodes else None
         self.authorizer = Authorizer(self.caches)
         event_lease = EventLease(store, clock, self.config.event_ttl_s)
         self._sweep = LeakSweep(store, self.caches[BUILT_IN[kinds.SERVICE]], event_lease, clock)
@@ -173,10 +178,13 @@ class Registry:
             return orjson.dumps(scale.build_scale(request.resource, orjson.loads(raw)))
         if request.subresource not in VIEWS:
             raise not_served_error(request, "get")
-        return raw
+        return pod_summary.summarize(raw) if pod_summary.is_summarized(request) else raw
 
     async def list(self, request: ApiRequest, options: ListOptions) -> ListPage:
-        return await self._reader.list(request.resource, request.namespace, options)
+        page = await self._reader.list(request.resource, request.namespace, options)
+        if pod_summary.is_summarized(request):
+            return replace(page, items=[pod_summary.summarize(pod) for pod in page.items])
+        return page
 
     def watch(
         self,
@@ -184,7 +192,17 @@ class Registry:
         options: WatchOptions,
         push: Push | None = None,
     ) -> AsyncIterator[Sequence[WatchEvent]]:
+        if pod_summary.is_summarized(request):
+            return self._watch_pod_summaries(request, options)
         return self._reader.watch(request.resource, request.namespace, options, push)
+
+    async def _watch_pod_summaries(
+        self, request: ApiRequest, options: WatchOptions
+    ) -> AsyncIterator[Sequence[WatchEvent]]:
+        batches = self._reader.watch(request.resource, request.namespace, options)
+        async with aclosing(cast("AsyncGenerator[Sequence[WatchEvent], None]", batches)):
+            async for batch in batches:
+                yield pod_summary.summarize_events(batch)
 
     async def find(
         self, resource: Resource, namespace: str, name: str, *, fresh: bool = False

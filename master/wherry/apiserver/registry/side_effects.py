@@ -5,6 +5,7 @@
     Service     any       claims the cluster IPs and node ports that only the new one has,
                           and frees those that only the old one has
     Namespace   creation  creates the ServiceAccount `default` and the CA's ConfigMap
+    Node        removal   revokes its certificates (`pki/node_record.py`)
     Event       any put   expires by a lease
 
 Verbs and subresources only return the new object, and the writer passes each through here. So none
@@ -16,23 +17,26 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.clock import Clock
 from wherry.api.namespace_content import default_account, root_ca
+from wherry.api.times import format_time
 from wherry.apiserver.cache.entry_codec import decode, encode
 from wherry.apiserver.registry import prepare
 from wherry.apiserver.registry.allocator import ServiceAllocator, allocation_keys
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.field_management import only_times_differ, set_initial_managed_fields
 from wherry.apiserver.registry.read import RegistryReader
-from wherry.apiserver.verbs import ApiRequest
+from wherry.apiserver.verbs import OWN_MANAGER, ApiRequest
 from wherry.apiserver.write_plan import TxnGuard, WritePlan
 from wherry.kinds.catalogue import BUILT_IN
+from wherry.pki import node_record
 from wherry.store.kv import Compare, CompareTarget, Put
 from wherry.system.name import new_uid
 
 _SERVICES: Final = BUILT_IN[kinds.SERVICE].storage_prefix
 _NAMESPACES: Final = BUILT_IN[kinds.NAMESPACE].storage_prefix
+_NODES: Final = BUILT_IN[kinds.NODE].storage_prefix
 _EVENTS: Final = BUILT_IN[kinds.EVENT].storage_prefix
 
 
@@ -69,6 +73,8 @@ class SideEffects:
             return await self._plan_service(old, new, guards, again=again)
         if prefix == _NAMESPACES and not old and self.config.namespace_content:
             guards = [*guards, *await self._default_objects(request.name, again=again)]
+        if new is None and prefix == _NODES and self.config.revokes_nodes:
+            guards = [*guards, await self._revocation(request.name)]
         return WritePlan(new, guards, expires=prefix == _EVENTS)
 
     async def _plan_service(
@@ -102,13 +108,28 @@ class SideEffects:
         guards: list[TxnGuard] = []
         for kind, obj in objects:
             request = ApiRequest("create", BUILT_IN[kind], namespace, obj["metadata"]["name"])
-            key = request.store_key
-            if again and await self.reader.find(key):
+            if again and await self.reader.find(request.store_key):
                 continue
             obj |= {"apiVersion": kind.api_version, "kind": kind.kind}
-            prepare.prepare_for_create(request, obj, now=self.clock.now(), uid=new_uid(self.rng))
-            request.field_manager = "kube-controller-manager"  # which creates them upstream
-            set_initial_managed_fields(request, obj, None, None)
-            is_absent = Compare(key, CompareTarget.CREATE, "=", 0)
-            guards.append(TxnGuard(is_absent, put=Put(key, encode(obj))))
+            # The controller manager creates them upstream.
+            guards.append(self._creation(request, obj, "kube-controller-manager"))
         return guards
+
+    async def _revocation(self, node: str) -> TxnGuard:
+        """Return the guard that marks the record of `node` as removed."""
+        name = node_record.record_name(node)
+        request = ApiRequest("create", BUILT_IN[kinds.CONFIG_MAP], node_record.NAMESPACE, name)
+        removal = {node_record.REMOVED: format_time(self.clock.now())}
+        if (stored := await self.reader.find(request.store_key)) is None:
+            return self._creation(request, node_record.new_record(node, removal), OWN_MANAGER)
+        record = decode(stored.value)
+        record["data"] = (record.get("data") or {}) | removal
+        is_unchanged = Compare(stored.key, CompareTarget.MOD, "=", stored.mod_revision)
+        return TxnGuard(is_unchanged, put=Put(stored.key, encode(record)))
+
+    def _creation(self, request: ApiRequest, obj: Object, manager: str) -> TxnGuard:
+        prepare.prepare_for_create(request, obj, now=self.clock.now(), uid=new_uid(self.rng))
+        request.field_manager = manager
+        set_initial_managed_fields(request, obj, None, None)
+        is_absent = Compare(request.store_key, CompareTarget.CREATE, "=", 0)
+        return TxnGuard(is_absent, put=Put(request.store_key, encode(obj)))

@@ -21,6 +21,7 @@ from msgspec.structs import replace
 
 from wherry.api.errors import (
     BadRequestError,
+    ForbiddenError,
     MethodNotAllowedError,
     NotFoundError,
     ServiceUnavailableError,
@@ -28,6 +29,8 @@ from wherry.api.errors import (
 )
 from wherry.api.history import FORMER, HISTORY, RAFT, Raft
 from wherry.api.times import parse_time
+from wherry.apiserver.access.authentication.client_certificates import is_of_node
+from wherry.apiserver.access.authorization.pod_summary import gets_summaries
 from wherry.apiserver.access.gate import AuthGate, with_field_selector
 from wherry.apiserver.history.database import LATEST
 from wherry.apiserver.history.reader import HistoryReader, HistoryWindow
@@ -121,6 +124,8 @@ class HistoryAndRaftHandler:
             raise MethodNotAllowedError("the history and the store's state can only be read")
         if parts[0] == _ROOTS[1]:
             return _json_response(await self._raft_status(parts))
+        if is_of_node(user) or gets_summaries(user):  # a pod of that name has run elsewhere
+            raise ForbiddenError("forbidden: a node may not read the history")
         if (past := self._past) is None:
             raise NotFoundError("this API server keeps no history: see --history-max-age")
         if len(parts) == 1:

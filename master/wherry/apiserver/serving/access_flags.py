@@ -112,6 +112,7 @@ def build_access_gate(
     return AccessGate(
         who,
         registry.authorizer,
+        members=registry.members,
         ready=roles.done.is_set,
         tasks=(roles.run, roles.recreate_deleted, *tasks),
     )

@@ -302,7 +302,9 @@ class ApiServer:
                 background.create_task(self._probe_store(rpc)),
                 background.create_task(self._evict_deleted_kinds()),
                 background.create_task(self._aggregator.run()),
-                background.create_task(self._filters.sessions.run(self._registry)),
+                background.create_task(
+                    self._filters.sessions.run(self._registry, self._registry.members)
+                ),
                 background.create_task(TlsContextReloader(self._tls, self._config.tls).run()),
             ]
             if self._flows is not None:

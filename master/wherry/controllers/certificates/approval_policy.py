@@ -8,9 +8,10 @@
 Who may ask for a node's certificates:
 
     requester                    subject
-    system:bootstrappers         any node (O system:nodes, CN system:node:NAME, its own names
-                                 and addresses), any of a node's helpers
-    system:node:NAME             the same node, any of a node's helpers
+    a join token                 the agent of a node whose name is free (O system:nodes,
+                                 CN system:node:NAME, its own names and addresses)
+    a join token for NAME        the agent of that node, also if it exists
+    system:node:NAME             the same node, and its helpers, whose certificates then name it
 
 Of all other requesters a person decides. Whoever approves, three rules hold (ADR 105):
 
@@ -42,6 +43,7 @@ from wherry.pki.node_subjects import (
     NODES,
     SIGNED_HELPERS,
     SIGNER,
+    nodes_of_token,
     why_invalid_node_name,
 )
 from wherry.pki.request import CertificateRequest, parse_request
@@ -99,8 +101,18 @@ def requesting_node(csr: SigningRequest) -> str:
     return spec.username.removeprefix(NODE_PREFIX) if from_node else ""
 
 
+def requested_node(csr: SigningRequest) -> str:
+    """Return the node for whose agent the request is; "" if it is for another user, or broken."""
+    try:
+        user = parse_request(csr.spec.request).user
+    except ValueError:
+        return ""
+    name = user.removeprefix(NODE_PREFIX)
+    return name if user.startswith(NODE_PREFIX) and not why_invalid_node_name(name) else ""
+
+
 def judge_node_csr(
-    csr: SigningRequest, reserved: frozenset[str], own: Sequence[str] = ()
+    csr: SigningRequest, reserved: frozenset[str], own: Sequence[str] = (), *, is_taken: bool
 ) -> CsrVerdict | None:
     """Return the verdict on a node's CertificateSigningRequest.
 
@@ -110,22 +122,41 @@ def judge_node_csr(
         csr: The request.
         reserved: Canonical hosts that no node may serve: those of the API servers and of Services.
         own: Name and addresses of the Node that asks, if it is registered.
+        is_taken: A Node has the name that the request is for.
     """
     spec = csr.spec
-    from_node = requesting_node(csr)
     joining = BOOTSTRAPPERS in spec.groups
-    if spec.signer_name != SIGNER or not (from_node or joining):
+    if spec.signer_name != SIGNER or not (requesting_node(csr) or joining):
         return None
     why = why_unsignable(csr, reserved, own)
-    if not why and from_node and not joining:
+    if not why and joining:
+        why = _why_join_denied(csr, reserved, is_taken=is_taken)
+    elif not why:
         user = parse_request(spec.request).user
         if user not in (spec.username, *(helper.user for helper in SIGNED_HELPERS)):
             why = f"{spec.username} may not request a certificate for {user}"
     if why:
         return CsrVerdict(DENIED, "NotPermitted", why)
-    how = "its own" if from_node and not joining else "a joining"
+    how = "a joining" if joining else "its own"
     message = f"Auto approving certificate of {how} node for {spec.username}"
     return CsrVerdict(APPROVED, "AutoApproved", message)
+
+
+def _why_join_denied(csr: SigningRequest, reserved: frozenset[str], *, is_taken: bool) -> str:
+    if not (node := requested_node(csr)):
+        return (
+            "a join token gets only an agent's certificate, with which the node asks for the "
+            "others; join with the masters' version of Wherry"
+        )
+    if made_for := nodes_of_token(csr.spec.groups):
+        return "" if node in made_for else f"this token is for the node {made_for[0]}, not {node}"
+    if is_taken:
+        return (
+            f"the Node {node} exists already: choose another --name or, if this machine takes its "
+            f"place, join with a token from 'wherry token create --node {node}'"
+        )
+    # A master would let its own node back in, and this machine with it.
+    return f"node {node!r} has a master's name: {_REMEDY}" if is_reserved(node, reserved) else ""
 
 
 def why_unsignable(csr: SigningRequest, reserved: frozenset[str], own: Sequence[str]) -> str:
@@ -164,12 +195,14 @@ def certificate_to_issue(
     if csr.spec.signer_name == SIGNER:  # nobody has looked at the request
         hosts = tuple(h for h in hosts if not _is_reserved_host(h, reserved))
         extras = NO_EXTRAS
+    is_helper = any(request.user == helper.user for helper in SIGNED_HELPERS)
     subject = Subject(
         request.user,
         request.groups,
         hosts=hosts,
         server="server auth" in csr.spec.usages,
         client="client auth" in csr.spec.usages,
+        node=requesting_node(csr) if is_helper else "",
     )
     return CertificateOrder(subject, request.public_key, csr.spec.expiration_seconds, extras)
 

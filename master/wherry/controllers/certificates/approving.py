@@ -23,6 +23,7 @@ from wherry.controllers.certificates.approval_policy import (
     DENIED,
     has_condition,
     judge_node_csr,
+    requested_node,
     requesting_node,
 )
 from wherry.controllers.certificates.lazy_csr_controllers import CSR_SOURCES
@@ -39,7 +40,7 @@ async def reserved_hosts(csr: SigningRequest, env: Environment) -> frozenset[str
     Those are the API servers' for `kubelet-serving`, also the Services' addresses for the node
     signer, and none for signers of client certificates.
 
-    A certificate cannot be revoked, so the API servers' names are read past the cache.
+    Clients do not learn of a revocation, so the API servers' names are read past the cache.
 
     Raises:
         NotFoundError: no API server has published its names yet; the request waits for that.
@@ -112,7 +113,13 @@ class CSRApprovingController:
         csr: SigningRequest | None = env.caches[CERTIFICATE_SIGNING_REQUEST].get(key)
         if csr is None or csr.status.certificate or has_condition(csr, APPROVED, DENIED):
             return NOTHING
-        verdict = judge_node_csr(csr, await reserved_hosts(csr, env), await own_hosts(csr, env))
+        node = requested_node(csr) if csr.spec.signer_name == SIGNER else ""
+        verdict = judge_node_csr(
+            csr,
+            await reserved_hosts(csr, env),
+            await own_hosts(csr, env),
+            is_taken=bool(node and await env.fetch(NODE, node)),
+        )
         if verdict is None:
             return NOTHING
         new = build_csr_condition(verdict.type_, verdict.reason, verdict.message, env.now)

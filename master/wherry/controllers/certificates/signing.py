@@ -6,9 +6,12 @@ that the signer may not issue. Source: kubernetes `pkg/controller/certificates/s
 
 import base64
 import logging
+from contextlib import suppress
 from typing import Final
 
-from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST, NODE
+from wherry.api import Json
+from wherry.api.errors import NotFoundError
+from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST, CONFIG_MAP, NODE
 from wherry.control.framework import (
     NOTHING,
     Environment,
@@ -24,6 +27,7 @@ from wherry.controllers.certificates.approval_policy import (
     certificate_to_issue,
     has_condition,
     lifetime_s,
+    requested_node,
     requesting_node,
 )
 from wherry.controllers.certificates.approving import (
@@ -33,7 +37,9 @@ from wherry.controllers.certificates.approving import (
     reserved_hosts,
 )
 from wherry.controllers.certificates.lazy_csr_controllers import CSR_SOURCES
+from wherry.controllers.certificates.node_admission import plan_issue
 from wherry.controllers.views import SigningRequest
+from wherry.pki import node_record
 from wherry.pki.certificates import sign
 from wherry.pki.node_subjects import (
     API_CLIENT,
@@ -94,12 +100,17 @@ class CSRSigningController:
         if left_s <= 0:
             why = "the cluster's CA has expired"
             return self._failed_condition_result(csr, "AuthorityExpired", why, env.now)
+        node = requesting_node(csr) or requested_node(csr)
+        issue = plan_issue(csr, wanted.subject, node, await _fetch_record(node, env), env.now)
+        if isinstance(issue, str):
+            return self._failed_condition_result(csr, "Revoked", issue, env.now)
         try:
-            return Result([self._issue_certificate_patch(csr, wanted, left_s, env.now)])
+            signed = self._issue_certificate_patch(csr, wanted, left_s, issue.issued_s)
         except (TypeError, ValueError) as error:  # another attempt would fail alike
             return self._failed_condition_result(
                 csr, "SigningFailure", f"cannot sign: {error}", env.now
             )
+        return Result([*issue.writes, signed])
 
     def _issue_certificate_patch(
         self, csr: SigningRequest, wanted: CertificateOrder, left_s: float, now: float
@@ -130,6 +141,15 @@ class CSRSigningController:
         return Result(
             [add_condition_patch(csr, build_csr_condition(FAILED, reason, why, now), "status")]
         )
+
+
+async def _fetch_record(node: str, env: Environment) -> Json | None:
+    """Read the record of `node` past the cache; None if it has none, or `node` is ""."""
+    if node:
+        with suppress(NotFoundError):
+            name = node_record.record_name(node)
+            return await env.fetch_object(CONFIG_MAP, name, node_record.NAMESPACE)
+    return None
 
 
 async def _impersonated_node(

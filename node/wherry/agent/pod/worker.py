@@ -172,7 +172,7 @@ class PodWorker:
         self._ending_since = since
 
     def suspend(self, grace_s: float | None) -> None:
-        """Stop the containers within `grace_s` for a reboot; a call with None lets them restart."""
+        """Stop the containers within `grace_s`, as for a reboot; None lets them restart."""
         self._suspend_by = None if grace_s is None else self._node.clock.now() + grace_s
         self.suspended.clear()
         self._interrupt.set()

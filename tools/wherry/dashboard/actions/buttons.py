@@ -43,7 +43,7 @@ _LOST: Final = {
     CUSTOM_RESOURCE_DEFINITION: "Every object of this kind is deleted with it, in all namespaces.",
     PERSISTENT_VOLUME_CLAIM: "Its volume's data is deleted too, unless the volume is retained.",
     PERSISTENT_VOLUME: "Its data is deleted too, unless its reclaim policy is Retain.",
-    NODE: "Its pods are deleted without an eviction. Drain the node first.",
+    NODE: "Its certificates are revoked, and its pods deleted without an eviction. Drain it first.",
 }
 _FLAGS: Final = {
     action_requests.FORCE: "Also evict pods without a controller; nothing replaces them",

@@ -158,7 +158,7 @@ def prepare_restore(
         etcd=etcd,
         etcd_objects=request.etcd_objects,
         key_file=str(own_keys.path or directory / ENCRYPTION_FILE),
-        revoked=revocations.keys_to_report(edits),
+        revoked=revocations.keys_to_report(edits, base),
         kept_statuses=list(statuses),
     )
     present = replace(now, store=store, retired=gone)

@@ -67,16 +67,19 @@ class KeyPairFiles:
         The certificate must be valid at `now_s`. It may lack the loopback names: the signer leaves
         them out of a node's certificate, since the API servers have them.
         """
-        certificate = self.read(name)
         signed = replace(subject, hosts=tuple(h for h in subject.hosts if h not in LOCAL_NAMES))
+        return self.is_usable(name, ca, now_s=now_s) and any(
+            is_valid_for_subject(self.read(name), s, now_s=now_s, left_days=0)
+            for s in (subject, signed)
+        )
+
+    def is_usable(self, name: str, ca: bytes, *, now_s: float) -> bool:
+        """Tell whether the certificate `name` has its key, is from `ca`, and valid at `now_s`."""
+        certificate = self.read(name)
         return (
             bool(certificate)
             and certificate_matches_key(certificate, self.read(name, "key"))
             and signed_by(certificate, ca, now_s=now_s)
-            and any(
-                is_valid_for_subject(certificate, s, now_s=now_s, left_days=0)
-                for s in (subject, signed)
-            )
         )
 
     def next_key(self, name: str) -> bytes:

@@ -17,8 +17,8 @@ from wherry.api.errors import ConfigError, StatusError, UnavailableError
 from wherry.client.backoff import Backoff
 from wherry.machine.certificates.key_pairs import KeyPairFiles
 from wherry.machine.certificates.signing_request import CreateGetApi, obtain_certificate
-from wherry.machine.certificates.validity_period import validity_period
-from wherry.pki.certificates import BACKDATE_S, certificate_hosts
+from wherry.machine.certificates.validity_period import REJOIN, validity_period
+from wherry.pki.certificates import BACKDATE_S, certificate_hosts, helper_node
 from wherry.pki.request import validity
 from wherry.pki.subject import Subject
 
@@ -128,16 +128,18 @@ class CertificateRenewer:
     def _rejoin_hint(self, name: str) -> str:
         """Return a log suffix that advises `wherry join` if the certificate has expired, or ""."""
         late = validity_period([self._pairs.read(name)])[1] <= self._clock.now()
-        return ", which has expired (run 'wherry join' again)" if late else ""
+        return f", which has expired ({REJOIN})" if late else ""
 
     def _seconds_until_due(self, name: str) -> float:
         """Return the seconds until the certificate `name` is due for renewal.
 
-        It is due at once if it cannot be read, or lacks the node's address.
+        It is due at once if it cannot be read, or lacks the node's address or name.
         """
         try:
             address = self._addresses.get(name)
             if address and address not in certificate_hosts(self._pairs.read(name)):
+                return 0.0
+            if self._subjects[name].node not in ("", helper_node(self._pairs.read(name))):
                 return 0.0
             return renewal_time_s(self._pairs.read(name), self._chances[name]) - self._clock.now()
         except ValueError:

@@ -11,6 +11,7 @@ from typing import Final
 from wherry.api.times import format_time
 from wherry.pki.request import validity
 
+REJOIN: Final = "run 'wherry join' again, with a token from 'wherry token create --node NAME'"
 SET_CLOCK: Final = "if the clock is wrong, set it ('timedatectl')"
 
 

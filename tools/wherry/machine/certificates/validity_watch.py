@@ -16,7 +16,12 @@ from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
 from wherry.api.families import join_host_port
 from wherry.http.client import connect
-from wherry.machine.certificates.validity_period import SET_CLOCK, validity_period, validity_problem
+from wherry.machine.certificates.validity_period import (
+    REJOIN,
+    SET_CLOCK,
+    validity_period,
+    validity_problem,
+)
 from wherry.machine.default_directory import service_of
 from wherry.machine.init import ClusterInitOptions, initialise_cluster
 from wherry.machine.masters.address_files import read_api_servers
@@ -97,11 +102,7 @@ def why_not_valid(machine: MachineConfig, now_s: float, *, issues: bool) -> str 
     if not issues and (
         why := validity_problem(_read_existing_files(_certificates_in_use(machine)), now_s)
     ):
-        other = (
-            "run 'wherry join' again"
-            if machine.is_worker
-            else "run 'wherry init --renew' and copy the files here"
-        )
+        other = REJOIN if machine.is_worker else "run 'wherry init --renew' and copy the files here"
         return f"{why}; {SET_CLOCK}; if it is right, {other}"
     return None
 

@@ -93,7 +93,7 @@ def desired_installation(given: Values, *, joining: bool = False) -> DesiredInst
     )
     roles = settings.role
     if "master" not in roles and not (joining or (data_dir / "pki" / "ca.crt").exists()):
-        raise ConfigError("a node needs a cluster: give --join ADDRESS and --token")
+        raise ConfigError("a node needs a cluster: give --join ADDRESS")
     machine = machine_of(settings, data_dir, address or "127.0.0.1")
     host = machine.host
     ranges = ClusterRanges(machine.cluster_cidr, machine.service_cidr)

@@ -4,12 +4,13 @@ import asyncio
 import ipaddress
 import os
 from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from random import SystemRandom
 from typing import Any
 
-from wherry.api.errors import ConfigError
+from wherry.api.errors import ConfigError, StatusError, UnavailableError
 from wherry.client.clock import SystemClock
 from wherry.machine import lock
 from wherry.machine.default_directory import service_of
@@ -79,7 +80,7 @@ def join_cluster(
 def _join_node(
     directory: Path, server: RestClientFactory, node: JoinNode, name: str, address: str
 ) -> str:
-    if node.is_already_joined(name, address):
+    if node.is_already_joined(name, address) and not _is_known_as_revoked(node, name):
         return f"{directory} is complete; nothing to do"
     _refuse_in_use(directory, name)
     if any((directory / "store").glob("*.wal")):
@@ -91,6 +92,12 @@ def _join_node(
     _refuse_old_master(server)
     host = _run_join(node.run(name or _host_name(), address), directory).host
     return f"{host.name} is a node now; start it: {StartMachine(service_of(directory))}"
+
+
+def _is_known_as_revoked(node: JoinNode, name: str) -> bool:
+    with suppress(UnavailableError, StatusError):  # a machine that has joined needs no master
+        return asyncio.run(node.is_revoked(name))
+    return False
 
 
 def _join_master(

@@ -45,6 +45,11 @@ class JoinToken:
         return ".".join(filter(None, (self.ident, self.secret, self.ca_hash, self.key)))
 
     @property
+    def secret_name(self) -> str:
+        """Return the name of the token's Secret in kube-system."""
+        return f"bootstrap-token-{self.ident}"
+
+    @property
     def user(self) -> str:
         """Return the user name that the API server gives to this token."""
         return f"system:bootstrap:{self.ident}"
@@ -61,7 +66,7 @@ def parse_token(text: str) -> JoinToken:
     if found is None:
         raise ConfigError(
             "cannot read the token: expected ID.SECRET.CAHASH, 6, 16 and 64 characters, "
-            "as 'wherry init' writes it into join.token; a master's has a fourth part of 64, as "
+            "as in a master's join.token; a token for a master has a fourth part of 64, as "
             "'wherry token create --role master' prints it"
         )
     return JoinToken(*found.groups(default=""))

@@ -169,7 +169,7 @@ class JoinMaster:
         api = self._server.token_client(ca, self._token.bearer)
         again = "create a new one on a master: wherry token create --role master"
         try:
-            raw = await api.get(SECRET, f"bootstrap-token-{ident}", "kube-system")
+            raw = await api.get(SECRET, self._token.secret_name, "kube-system")
         except UnauthorizedError as error:
             raise ConfigError(
                 f"the cluster does not accept the token {ident}: it has expired, or is not this "

@@ -25,7 +25,7 @@ FIELD: Final = "master-files"
 """The Secret's key."""
 KEY_BYTES: Final = 32
 NONCE_BYTES: Final = 12
-REQUIRED: Final = ("pki/ca.crt", "pki/ca.key", "pki/sa.key", "tokens.csv", "join.token")
+REQUIRED: Final = ("pki/ca.crt", "pki/ca.key", "pki/sa.key", "tokens.csv")
 ENCRYPTION_FILE: Final = "encryption.yaml"
 OPTIONAL: Final = (ENCRYPTION_FILE, NO_PLAIN_BACKUPS)
 FURTHER_KEYS_FILE: Final = "pki/sa-further.pub"

@@ -16,7 +16,8 @@ RETRY_S: Final = 1.0
 async def refuse_taken_name(api: CreateGetApi, name: str, *, timeout_s: float = TIMEOUT_S) -> None:
     """Raise ConfigError if a Node called `name` exists and is Ready, as kubeadm does.
 
-    A machine that joins again after it was installed anew gets in: its Node is no longer Ready.
+    The signer refuses the name of any Node unless the token was made for it. This check also keeps
+    such a token, or a master's, from taking the name of a machine that still runs.
 
     Args:
         api: A client with the join token.

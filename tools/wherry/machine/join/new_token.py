@@ -10,7 +10,7 @@ import base64
 import secrets
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import orjson
 
@@ -33,10 +33,22 @@ from wherry.machine.masters.cluster_file import FILE_NAME, ClusterFile, parse_cl
 from wherry.machine.masters.remote_stores import masters_to_ask
 from wherry.machine.rotation.credential_files import RECORD
 from wherry.machine.shared.inherited_settings import collect_handover_files
+from wherry.pki.node_subjects import token_group
+
+NAMESPACE: Final = "kube-system"
 
 
-def create_token(directory: Path, role: str, ttl_s: float) -> tuple[JoinToken, ApiServerAddress]:
+def random_token(ca: bytes, key: bytes = b"") -> JoinToken:
+    """Return a new token for the cluster of the CA `ca`; a master's has a `key`."""
+    return JoinToken(secrets.token_hex(3), secrets.token_hex(8), ca_fingerprint(ca), key.hex())
+
+
+def create_token(
+    directory: Path, role: str, ttl_s: float, node: str = ""
+) -> tuple[JoinToken, ApiServerAddress]:
     """Create a join token for `role` and store its Secret; return it and the master's address.
+
+    A token for a `node` joins only under that name, also if such a Node exists.
 
     Raises:
         ConfigError: `directory` is no master's, or no master stores the Secret.
@@ -50,34 +62,35 @@ def create_token(directory: Path, role: str, ttl_s: float) -> tuple[JoinToken, A
     if role == "master":
         files |= collect_handover_files(directory, cluster)
     key = secrets.token_bytes(KEY_BYTES) if role == "master" else b""
-    token = JoinToken(
-        secrets.token_hex(3), secrets.token_hex(8), ca_fingerprint(files["pki/ca.crt"]), key.hex()
-    )
+    token = random_token(files["pki/ca.crt"], key)
     sealed = (
         encrypt_files(files, key, secrets.token_bytes(NONCE_BYTES), token.ident) if key else b""
     )
     expires_s = SystemClock().now() + ttl_s
-    secret = token_secret(token, role, expires_s=expires_s, sealed=sealed)
+    flag = f"--node {node}" if node else f"--role {role}"
+    made_by = f"Made by 'wherry token create {flag}'."
+    secret = token_secret(token, made_by, expires_s=expires_s, sealed=sealed, node=node)
     return token, asyncio.run(_create_secret(directory, cluster, secret))
 
 
 def token_secret(
-    token: JoinToken, role: str, *, expires_s: float, sealed: bytes = b""
+    token: JoinToken, description: str, *, expires_s: float, sealed: bytes = b"", node: str = ""
 ) -> dict[str, Any]:
     """Build the bootstrap token's Secret; `sealed` holds the masters' files, encrypted."""
     fields = {
-        "description": f"Made by 'wherry token create --role {role}'.",
+        "description": description,
         "token-id": token.ident,
         "token-secret": token.secret,
         "expiration": format_time(expires_s),
         "usage-bootstrap-authentication": "true",
     }
+    fields |= {"auth-extra-groups": token_group(node)} if node else {}
     data = {name: value.encode() for name, value in fields.items()}
     data |= {FIELD: sealed} if sealed else {}
     return {
         "apiVersion": SECRET.api_version,
         "kind": SECRET.kind,
-        "metadata": {"name": f"bootstrap-token-{token.ident}", "namespace": "kube-system"},
+        "metadata": {"name": token.secret_name, "namespace": NAMESPACE},
         "type": "bootstrap.kubernetes.io/token",
         "data": {name: base64.b64encode(value).decode() for name, value in data.items()},
     }
@@ -124,7 +137,7 @@ async def _create_secret(
             (pki / "ca.crt").read_bytes(), pki / "admin.crt", pki / "admin.key"
         )
         try:
-            await api.create(SECRET, body, "kube-system")
+            await api.create(SECRET, body, NAMESPACE)
         except (UnavailableError, ConfigError) as error:  # the latter: a foreign certificate
             lost.append(str(error))
         except StatusError as error:

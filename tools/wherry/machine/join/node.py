@@ -1,8 +1,8 @@
 """`wherry join TOKEN`: make this machine a node of a running cluster (a master: `master.py`).
 
     1  cluster-info, read without trust; its authority must have the hash in the token
-    2  keys, made here; certificates for the agent, proxy and DNS by certificate
-       requests, asked for with the token over connections that the authority vouches for
+    2  keys, made here; certificates by requests, over connections that the authority vouches for:
+       the agent's is asked for with the token, and those of proxy and DNS with the agent's
     3  the masters' addresses and the cluster's ranges, read as the new node: its certificate works
     4  machine.yaml, by which `wherry up --data-dir DIR` knows everything
 
@@ -19,10 +19,11 @@ import orjson
 from wherry.api.clock import Clock
 from wherry.api.errors import (
     ConfigError,
+    NotFoundError,
     StatusError,
     UnauthorizedError,
 )
-from wherry.api.kinds import ENDPOINTS, NETWORK_CONFIG, SERVICE_CIDR
+from wherry.api.kinds import ENDPOINTS, NETWORK_CONFIG, NODE, SERVICE_CIDR
 from wherry.machine.certificates.key_pairs import FileWriter, KeyPairFiles
 from wherry.machine.certificates.signing_request import TIMEOUT_S, CreateGetApi, obtain_certificate
 from wherry.machine.join.cluster_info import JoinTarget, fetch_cluster_info
@@ -41,6 +42,7 @@ from wherry.machine.masters.address_files import read_or_empty
 from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.ranges import ClusterRanges
 from wherry.pki.node_subjects import node_certificate_subjects, why_invalid_node_name
+from wherry.pki.subject import Subject
 from wherry.process.files import atomic_write
 
 
@@ -147,39 +149,74 @@ class JoinNode:
             self._pairs.directory.mkdir(parents=True, exist_ok=True, mode=0o700)
             self._write(self._ca_path, ca)
 
+    async def is_revoked(self, name: str) -> bool:
+        """Tell whether the cluster refuses this machine's certificate as the node `name`.
+
+        Raises:
+            UnavailableError: no answer.
+        """
+        try:
+            await self._client_of_node(read_or_empty(self._ca_path), name).get(NODE, name)
+        except UnauthorizedError:
+            return True
+        except NotFoundError:
+            pass
+        return False
+
+    def _client_of_node(self, ca: bytes, name: str) -> CreateGetApi:
+        certificate = self._pairs.path(f"agent-{name}", "crt")
+        return self._server.certificate_client(ca, certificate, certificate.with_suffix(".key"))
+
     async def _obtain_certificates(self, ca: bytes, host: ClusterHost) -> None:
-        api = self._server.token_client(ca, self._token.bearer)
-        for file, subject in node_certificate_subjects(host.name, host.address).items():
+        subjects = node_certificate_subjects(host.name, host.address)
+        for file in subjects:
             self._pairs.finish_replacement(file)
-            if self._pairs.is_valid(file, subject, ca, now_s=self._clock.now()):
-                continue
-            try:
-                certificate = await obtain_certificate(
-                    api,
-                    subject,
-                    self._pairs.next_key(file),
-                    requester=self._token.user,
-                    rng=self._rng,
-                    timeout_s=self._timeout_s,
-                )
-            except UnauthorizedError as error:
-                raise ConfigError(
-                    f"the cluster does not accept the token {self._token.ident}: {error} "
-                    "(a master's current one is in its join.token)"
-                ) from error
-            except StatusError as error:
+        now_s = self._clock.now()
+        agent, *helpers = subjects
+        is_member = self._pairs.is_usable(agent, ca, now_s=now_s) and not await self.is_revoked(
+            host.name
+        )
+        if not is_member:
+            for file in helpers:  # first: they end with the agent's former certificate
+                self._pairs.path(file, "crt").unlink(missing_ok=True)
+            api = self._server.token_client(ca, self._token.bearer)
+            await self._obtain(api, self._token.user, agent, subjects[agent])
+        for file, subject in subjects.items():
+            if not self._pairs.is_valid(file, subject, ca, now_s=self._clock.now()):
+                api = self._client_of_node(ca, host.name)
+                await self._obtain(api, subjects[agent].user, file, subject)
+
+    async def _obtain(self, api: CreateGetApi, requester: str, file: str, subject: Subject) -> None:
+        try:
+            certificate = await obtain_certificate(
+                api,
+                subject,
+                self._pairs.next_key(file),
+                requester=requester,
+                rng=self._rng,
+                timeout_s=self._timeout_s,
+            )
+        except UnauthorizedError as error:
+            if requester != self._token.user:
                 raise ConfigError(f"cannot ask for a certificate: {error}") from error
-            self._pairs.install(file, certificate)
+            raise ConfigError(
+                f"the cluster does not accept the token {self._token.ident}, which may have "
+                f"expired: {error} (a master's current one is in its join.token)"
+            ) from error
+        except StatusError as error:
+            raise ConfigError(f"cannot ask for a certificate: {error}") from error
+        except ConfigError:
+            # With the same key, the next try would find the denied request again.
+            self._pairs.path(file, "key.next").unlink(missing_ok=True)
+            raise
+        self._pairs.install(file, certificate)
 
     async def _build_joined_machine(self, ca: bytes, host: ClusterHost, port: int) -> JoinedMachine:
         """Read the masters' gRPC addresses and the IP ranges, and return `machine.yaml`'s data.
 
         The requests use the node's new certificate.
         """
-        file = f"agent-{host.name}"
-        certificate = self._pairs.path(file, "crt")
-        key = self._pairs.path(file, "key")
-        api = self._server.certificate_client(ca, certificate, key)
+        api = self._client_of_node(ca, host.name)
         try:
             found = orjson.loads(await api.get(ENDPOINTS, "kubernetes", "default"))
             ranges = await _fetch_ip_ranges(api)

@@ -14,6 +14,7 @@ from wherry.api.kinds import CONFIG_MAP, NAMESPACE, NODE, SECRET, Kind
 from wherry.api.namespace_content import CA_KEY, ROOT_CA
 from wherry.client.api import Api
 from wherry.machine.join.master_files import FIELD
+from wherry.machine.join.token_files import STANDING
 from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.rotation.node import DONE, ORDER, PROBLEM
 from wherry.machine.rotation.steps import NodeProgress
@@ -69,7 +70,7 @@ async def list_node_progress(
 
 
 async def delete_join_tokens(api: Api, *, of_masters_only: bool) -> list[str]:
-    """Delete the bootstrap token Secrets of `wherry token create`, and return their names."""
+    """Delete the bootstrap token Secrets; return the names of those of `wherry token create`."""
     deleted = []
     async for secret in _list_paged(
         api, SECRET, "kube-system", "type=bootstrap.kubernetes.io/token"
@@ -78,7 +79,8 @@ async def delete_join_tokens(api: Api, *, of_masters_only: bool) -> list[str]:
         if FIELD in secret.get("data", {}) or not of_masters_only:
             with suppress(NotFoundError):
                 await api.delete(SECRET, meta["name"], "kube-system", uid=meta["uid"])
-                deleted.append(meta["name"])
+                if STANDING not in meta.get("labels", {}):
+                    deleted.append(meta["name"])
     return deleted
 
 

@@ -65,7 +65,8 @@ def format_closing_message(
             if behind:
                 tasks.append(
                     f"On {nodes}, which may still trust the old CA: {StopMachine(service)}, remove "
-                    "pki/ca.crt, and run 'wherry join' with the new join.token."
+                    "pki/ca.crt, and run 'wherry join' with a token from "
+                    "'wherry token create --node NAME'."
                 )
     tasks.append(
         f"Make a backup, since earlier ones hold the old credential: wherry backup FILE {data_dir}"

@@ -27,6 +27,7 @@ from wherry.machine.datastore import etcd_key_copy
 from wherry.machine.datastore.startup_store_check import cluster_id
 from wherry.machine.default_directory import service_of
 from wherry.machine.join.rest_client import ApiServerAddress
+from wherry.machine.join.standing_token import renew_join_token
 from wherry.machine.masters.address_files import read_masters
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.masters.membership import masters_of
@@ -331,6 +332,7 @@ class RotationCoordinator:
         if set(behind) - set(state.skipped):
             return RotationWait(())  # it has just joined
         await self._clear_node_annotations()
+        await renew_join_token(self._directory, self._clock, self._api)
         if not await self._records.finish(found):
             return RotationWait(())
         self._say(

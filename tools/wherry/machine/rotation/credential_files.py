@@ -12,8 +12,6 @@ from typing import Final
 
 from wherry.api.errors import ConfigError
 from wherry.machine.certificates.key_pairs import PRIVATE, KeyPairFiles
-from wherry.machine.join import token_files
-from wherry.machine.join.join_token import ca_fingerprint
 from wherry.machine.kubeconfig import CLUSTER, USER, Kubeconfig
 from wherry.machine.rotation.steps import RotatedCredential, RotationState, RotationStep
 from wherry.pki.bundle import issued_by, split_pem_bundle, subject_of
@@ -44,7 +42,7 @@ def create_credential(
         case RotatedCredential.SERVICE_ACCOUNT:
             present = read_signing_keys(directory / "pki/sa.key")[0].public
             return KeyPair(b"", create_next_signing_key(present, algorithm))
-        case RotatedCredential.TOKEN:
+        case RotatedCredential.TOKEN:  # only a master of 0.6.0 uses it
             return KeyPair(b"", f"{secrets.token_hex(3)}.{secrets.token_hex(8)}".encode())
 
 
@@ -73,12 +71,7 @@ def apply_step_to_master(
     pairs = KeyPairFiles(directory / "pki")
     match state.credential:
         case RotatedCredential.TOKEN:
-            tokens, join = (
-                read_text(directory / n) for n in (token_files.TOKENS, token_files.JOIN)
-            )
-            new = token_files.replace_join_token(tokens, join, pairs.read("ca"), secret.decode())
-            for name, text in new.items():
-                _write_if_changed(directory / name, text.encode(), PRIVATE)
+            pass  # the command deletes the Secrets, and each master then renews its `join.token`
         case RotatedCredential.SERVICE_ACCOUNT:
             present = read_text(pairs.path("sa", "key")).encode()
             keys = bundle_after_step(present, secret, state.step)
@@ -111,9 +104,6 @@ def _switch_signing_ca(directory: Path, new: KeyPair, now_s: float) -> None:
         certificate = pairs.read(name)
         if pairs.read(name, "key") and any(issued_by(certificate, each) for each in old):
             pairs.replace(name, issue(new, subject_of(certificate), now_s=now_s))
-    join = directory / token_files.JOIN
-    if join.exists() and (bearer := read_text(join).strip().rpartition(".")[0]):
-        _write_if_changed(join, f"{bearer}.{ca_fingerprint(new.certificate)}\n".encode(), PRIVATE)
 
 
 def _update_kubeconfig(path: Path, pairs: KeyPairFiles) -> None:

@@ -5,7 +5,7 @@
     trust     ca.crt: old, new         sa.key: old, new
     switch    ca.crt: new, old         sa.key: new, old
     renew     nodes get certificates   pods get tokens
-    retire    ca.crt: new              sa.key: new                tokens.csv, join.token: new
+    retire    ca.crt: new              sa.key: new                join.token: new
 
 The first entry of a file signs, and all entries are trusted. A step begins when every machine has
 finished the one before, so any two machines are at most one step apart and accept each other.
@@ -70,9 +70,7 @@ _SERVERS: Final = ("store", *_SIGNERS, ADDONS, "agent")
 STEPS: Final[Mapping[RotatedCredential, Mapping[RotationStep, StepRequirements]]] = {
     RotatedCredential.TOKEN: {
         RotationStep.PREPARE: StepRequirements("every master answers"),
-        RotationStep.RETIRE: StepRequirements(
-            "the masters accept the new token, and no earlier one", ("apiserver",)
-        ),
+        RotationStep.RETIRE: StepRequirements("the masters accept no earlier token"),
     },
     RotatedCredential.SERVICE_ACCOUNT: {
         RotationStep.PREPARE: StepRequirements("every machine answers", nodes=True),

@@ -337,16 +337,6 @@ def _static_token_differences(known: Masters) -> Iterator[SettingDifference]:
             (CopyToMasters(paths, source, tuple(others)),),
             otherwise="or the reverse, if that one is right",
         )
-    source, others = _newest_and_stale_masters(
-        {name: each.join_token for name, each in known.items()}
-    )
-    if others:
-        yield SettingDifference(
-            "join-token",
-            f"the join token of {_join_with_and(others)} is not that of {source}, so a token that "
-            "was replaced on one master is still accepted by another",
-            (_rotation_remedy(known, source, "token"),),
-        )
 
 
 def _encryption_differences(known: Masters) -> Iterator[SettingDifference]:

@@ -1,6 +1,5 @@
 """Reads this master's shared settings from its flags and files."""
 
-import re
 from contextlib import suppress
 from importlib.metadata import version
 from pathlib import Path
@@ -33,7 +32,6 @@ ENCRYPTION: Final = "encryption-provider-config"
 NODE_PORTS: Final = "service-node-port-range"
 SERVICE_RANGE: Final = "service-cluster-ip-range"
 _DEFAULT_NODE_PORTS: Final = "30000-32767"
-_JOINS: Final = re.compile(r"system:bootstrap:[a-z0-9]{6}")
 
 
 class OwnSettings:
@@ -98,14 +96,11 @@ class OwnSettings:
             or machine.pki_directory / "apiserver.crt"
         )
         tokens = _apiserver_flag_path(machine, "token-auth-file") or machine.directory / TOKENS
-        joins, users = (
-            fingerprint(self._key, rows) for rows in _canonical_token_rows(read_text(tokens))
-        )
+        users = fingerprint(self._key, _canonical_token_rows(read_text(tokens)))
         return msgspec.structs.replace(
             self.at_start,
             hosts=tuple(sorted(certificate_hosts(certificate.read_bytes()))),
             rotating=(machine.directory / RECORD).exists(),
-            join_token=SecretFileInfo(joins, str(tokens), _modified_s(tokens)),
             static_tokens=SecretFileInfo(users, str(tokens), _modified_s(tokens)),
         )
 
@@ -124,17 +119,16 @@ def _apiserver_flag_path(machine: MachineConfig, flag: str) -> Path | None:
     return Path(given).absolute() if given else None
 
 
-def _canonical_token_rows(text: str) -> tuple[bytes, bytes]:
-    """Parse `tokens.csv` into canonical bytes for (join tokens, other tokens), to fingerprint."""
+def _canonical_token_rows(text: str) -> bytes:
+    """Parse `tokens.csv` into canonical bytes, to fingerprint."""
     # Late, as `read_configured_keys`.
     from wherry.apiserver.access.authentication.authenticator import read_token_file
 
-    joins = ["join"]
-    users = ["users"]
-    for digest, user in sorted(read_token_file(text).items(), key=lambda each: each[0]):
-        row = repr((digest.hex(), user.name, user.uid, sorted(user.groups)))
-        (joins if _JOINS.fullmatch(user.name) else users).append(row)
-    return "\n".join(joins).encode(), "\n".join(users).encode()
+    users = sorted(read_token_file(text).items(), key=lambda each: each[0])
+    rows = (
+        repr((digest.hex(), user.name, user.uid, sorted(user.groups))) for digest, user in users
+    )
+    return "\n".join(("users", *rows)).encode()
 
 
 def _encryption_key_record(key: bytes, name: str, secret: bytes) -> EncryptionKey:

@@ -80,7 +80,6 @@ class SharedSettings(msgspec.Struct, frozen=True, kw_only=True):
     service_account_key: SecretFileInfo = SecretFileInfo()
     tokens: TokenSettings | None = None
     rotating: bool = False
-    join_token: SecretFileInfo = SecretFileInfo()
     static_tokens: SecretFileInfo = SecretFileInfo()
     encryption: tuple[EncryptionRule, ...] = ()
     encryption_file: SecretFileInfo = SecretFileInfo()

@@ -1,13 +1,16 @@
 """Reads the ConfigMap in which the masters record their shared settings, and the ServiceCIDRs."""
 
-from collections.abc import Awaitable, Callable
+import asyncio
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from contextlib import aclosing
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final, TypeVar, cast
 
 import orjson
 
 from wherry.api.errors import ConfigError, StatusError, UnavailableError
-from wherry.api.kinds import CONFIG_MAP, SERVICE_CIDR
+from wherry.api.exchange import EventType, WatchEvent
+from wherry.api.kinds import CONFIG_MAP, SERVICE_CIDR, Kind
 from wherry.client.api import Api
 from wherry.client.credentials import StaticCredentials
 from wherry.client.kubeconfig import ClientConfig
@@ -69,3 +72,32 @@ async def call_api_server(
             return await requests(api)
     except (OSError, ConfigError, StatusError) as error:
         raise UnavailableError(f"{server}: {error}") from error
+
+
+async def wait_for_change(
+    directory: Path, server: str, watched: tuple[Kind, str, str], *, most_s: float
+) -> None:
+    """Return when an object (kind, namespace, name) changes or is missing, or after `most_s`.
+
+    It also returns, after a second, if the API server does not answer.
+    """
+    kind, namespace, name = watched
+    fields = f"metadata.name={name}"
+
+    async def watch(api: Api) -> None:
+        found = await api.list(kind, namespace, fields=fields)
+        if found.items:
+            batches = api.watch(kind, namespace, fields=fields, revision=found.revision)
+            async with aclosing(cast("AsyncGenerator[Sequence[WatchEvent], None]", batches)):
+                async for batch in batches:
+                    if any(event.type is not EventType.BOOKMARK for event in batch):
+                        return
+        await asyncio.sleep(1)
+
+    try:
+        async with asyncio.timeout(most_s):
+            await call_api_server(directory, server, watch)
+    except TimeoutError:
+        pass
+    except UnavailableError:
+        await asyncio.sleep(1)

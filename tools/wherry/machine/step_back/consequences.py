@@ -25,6 +25,7 @@ from wherry.machine.step_back.plan_inputs import (
     CLAIMS,
     JOIN_TOKENS,
     NAMESPACES,
+    NODES,
     SECRETS,
     USERS,
     VOLUMES,
@@ -73,6 +74,8 @@ class PlanTopic(Enum):
     ETCD_QUOTA = auto()
     LAST_WRITES = auto()
     USER = auto()
+    NODE = auto()
+    REMOVED_NODES = auto()
     STATIC_TOKEN = auto()
     CREDENTIAL = auto()
     ENCRYPTION = auto()
@@ -168,6 +171,7 @@ def plan_step_back(
         *_compare_encryption(present, result),
         *_compare_settings(present, result),
         *_find_missing_features(result),
+        *_find_readmitted_nodes(result),
         *(_object_consequence(PlanEffect.STAYS_REVOKED, key) for key in around.revoked),
         *(_status_consequence(PlanEffect.STAYS, key) for key in around.kept_statuses),
     }
@@ -191,6 +195,8 @@ def _consequences_for(
 def _object_consequence(effect: PlanEffect, key: str) -> Consequence:
     if key.startswith(USERS) and key != f"{USERS}default" and effect is not PlanEffect.REVERTED:
         return Consequence(effect, PlanTopic.USER, key.removeprefix(USERS))
+    if key.startswith(NODES) and effect is PlanEffect.STAYS_REVOKED:
+        return Consequence(effect, PlanTopic.NODE, key.removeprefix(NODES))
     if key.startswith(CLAIMS) and effect in (PlanEffect.LOST, PlanEffect.UNDELETED):
         return Consequence(effect, PlanTopic.VOLUME, key.removeprefix(CLAIMS))
     return Consequence(effect, PlanTopic.OBJECT, key.removeprefix("/registry/"))
@@ -207,6 +213,11 @@ def _compare_stores(present: ClusterState, result: ClusterState) -> Iterator[Con
     if now is None or not now.is_current or is_other:
         yield Consequence(PlanEffect.UNKNOWN, PlanTopic.PRESENT)
         yield from _consequences_for(PlanEffect.HAS_ACCESS, PlanTopic.USER, then.users)
+        if then.objects:
+            yield Consequence(PlanEffect.HAS_ACCESS, PlanTopic.REMOVED_NODES)
+    elif then.objects:
+        returning = now.removed_nodes - then.removed_nodes
+        yield from _consequences_for(PlanEffect.ACCESS_RETURNS, PlanTopic.NODE, returning)
     for key, restored in then.objects.items():
         if not restored.readable:
             yield _object_consequence(PlanEffect.UNREADABLE, key)
@@ -223,6 +234,8 @@ def _status_consequence(effect: PlanEffect, key: str) -> Consequence:
 def _compare_objects(now: StoreState, then: StoreState) -> Iterator[Consequence]:
     for key, actual in now.objects.items():
         restored = then.objects.get(key)
+        if actual.is_membership:
+            continue
         if restored is None or actual.is_replaced_by(restored):
             ends = key.startswith(_PROTECTIONS) and bool(then.objects)
             yield _object_consequence(PlanEffect.PROTECTION_ENDS if ends else PlanEffect.LOST, key)
@@ -232,7 +245,7 @@ def _compare_objects(now: StoreState, then: StoreState) -> Iterator[Consequence]
         if restored is not None and key.startswith(NAMESPACES):
             yield from _compare_namespace(key.removeprefix(NAMESPACES), actual, restored)
     for key, restored in then.objects.items():
-        if restored.is_replaced_by(now.objects.get(key)):
+        if restored.is_replaced_by(now.objects.get(key)) and not restored.is_membership:
             grants = restored.is_token or key.startswith((*_RBAC, ACCOUNTS, JOIN_TOKENS))
             yield _object_consequence(
                 PlanEffect.ACCESS_RETURNS if grants else PlanEffect.UNDELETED, key
@@ -315,6 +328,13 @@ def _find_missing_features(result: ClusterState) -> Iterator[Consequence]:
     ):
         missing = (name for name in used if name in table and table[name].is_missing_in(release))
         yield from _consequences_for(PlanEffect.UNSUPPORTED, topic, missing)
+
+
+def _find_readmitted_nodes(result: ClusterState) -> Iterator[Consequence]:
+    """Yield the removed nodes, if the release does not read their records."""
+    if result.store and stateful_features.NODE_RECORDS.is_missing_in(result.release):
+        removed = result.store.removed_nodes
+        yield from _consequences_for(PlanEffect.ACCESS_RETURNS, PlanTopic.NODE, removed)
 
 
 def _restore_refusals(

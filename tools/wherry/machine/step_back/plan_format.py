@@ -28,6 +28,7 @@ _SUBJECTS: Final = {
     PlanTopic.CLUSTER: "the cluster that is here now",
     PlanTopic.ETCD_QUOTA: "etcd's quota",
     PlanTopic.POD_SECURITY: "Pod Security level of",
+    PlanTopic.REMOVED_NODES: "each node that was removed since",
     PlanTopic.ADDON: "add-on",
     PlanTopic.OBJECT: "",
     PlanTopic.STATUS: "status of",
@@ -45,6 +46,9 @@ _EXPLANATIONS: Final = {
         PlanTopic.ETCD_QUOTA,
     ): "its /metrics does not answer, so free space is not checked",
     (PlanEffect.STAYS_REVOKED, PlanTopic.USER): "'wherry user add' gives access again",
+    (PlanEffect.STAYS_REVOKED, PlanTopic.NODE): "its machine gets back in by joining again",
+    (PlanEffect.HAS_ACCESS, PlanTopic.REMOVED_NODES): "delete its Node again",
+    (PlanEffect.ACCESS_RETURNS, PlanTopic.NODE): "it was removed, and its certificates work again",
     (
         PlanEffect.ACCESS_RETURNS,
         PlanTopic.ENCRYPTION_KEY,

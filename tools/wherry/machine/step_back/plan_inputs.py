@@ -12,8 +12,11 @@ from wherry.api.objects import fence
 from wherry.api.volumes import backup
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.machine.install.facts import InstalledRelease
+from wherry.machine.join.token_files import STANDING
 from wherry.machine.settings.flag_merging import Values
 from wherry.machine.shared.settings import EncryptionRule
+from wherry.pki import node_record
+from wherry.pki.node_record import NodeRecord
 
 NAMESPACES: Final = "/registry/namespaces/"
 ACCOUNTS: Final = "/registry/serviceaccounts/"
@@ -24,6 +27,8 @@ VOLUMES: Final = "/registry/persistentvolumes/"
 USERS: Final = f"{ACCOUNTS}{fence.USERS}/"
 USER_TOKENS: Final = f"{SECRETS}{fence.USERS}/"
 JOIN_TOKENS: Final = f"{SECRETS}kube-system/bootstrap-token-"
+NODES: Final = "/registry/minions/"
+NODE_RECORDS: Final = f"/registry/configmaps/{node_record.NAMESPACE}/{node_record.PREFIX}"
 RECOVERY_SECRET: Final = f"{SECRETS}{backup.NAMESPACE}/{backup.MASTERS_SECRET}"
 TRANSIENT: Final = (
     *(b"/registry/events/", b"/registry/leases/", b"/registry/masterleases/"),
@@ -34,7 +39,7 @@ TRANSIENT: Final = (
     *(b"/wherry/", b"compact_rev_key"),
 )
 """Keys that the cluster writes for itself. A plan does not list them."""
-_WITH_BODY: Final = (NAMESPACES, BINDINGS, VOLUMES, RECOVERY_SECRET)
+_WITH_BODY: Final = (NAMESPACES, BINDINGS, VOLUMES, RECOVERY_SECRET, JOIN_TOKENS, NODE_RECORDS)
 _SYSTEM: Final = f"{NAMESPACES}kube-system"
 _PODS: Final = "/registry/pods/"
 _BUILT_IN_GROUPS: Final = frozenset(kind.group for kind in BUILT_IN)
@@ -49,8 +54,8 @@ class StoredObject:
         digest: Of the parts that users write, so a new status or encryption key does not change it.
         readable: False if no known key decrypts it; it has no `uid` then.
         is_token: It is a Secret with a ServiceAccount's token.
-        body: The whole object, for Namespaces, RoleBindings, PersistentVolumes and the Secret with
-            the recovery file's password.
+        body: The whole object, for Namespaces, RoleBindings, PersistentVolumes, join tokens, the
+            records of nodes, and the Secret with the recovery file's password.
         stored: The bytes in the store, for the objects that a restore may carry over.
         status: The status as JSON, for a custom object of an operator.
         owners: The uids in its ownerReferences.
@@ -70,6 +75,11 @@ class StoredObject:
     @property
     def labels(self) -> Mapping[str, str]:
         return self.body.get("metadata", {}).get("labels") or {}
+
+    @property
+    def is_membership(self) -> bool:
+        """Tell whether it is a node's record or a master's `join.token`; no user has made those."""
+        return node_record.LABEL in self.labels or STANDING in self.labels
 
     def is_replaced_by(self, other: "StoredObject | None") -> bool:
         """Tell whether this object was deleted, if its key now has `other`."""
@@ -94,7 +104,7 @@ def summarize_object(key: str, stored: bytes, clear: bytes | None) -> StoredObje
         uid=str(meta.get("uid", "")),
         is_token=body.get("type") == "kubernetes.io/service-account-token",
         body=body if key.startswith(_WITH_BODY) else {},
-        stored=stored if key.startswith((USER_TOKENS, BINDINGS)) else b"",
+        stored=stored if key.startswith((USER_TOKENS, BINDINGS, NODE_RECORDS)) else b"",
         status=_operator_status(body),
         owners=tuple(each.get("uid", "") for each in meta.get("ownerReferences") or ()),
         claims=_claim_keys(key, body),
@@ -154,6 +164,17 @@ class StoreState:
             for name, account in self.objects_with_prefix(USERS).items()
             if name != "default"
         }
+
+    @property
+    def node_records(self) -> dict[str, NodeRecord]:
+        """Return the record of each node, by its name."""
+        found = self.objects_with_prefix(NODE_RECORDS).items()
+        return {name: node_record.parse_record(each.body.get("data") or {}) for name, each in found}
+
+    @property
+    def removed_nodes(self) -> set[str]:
+        """Return the names whose certificates were revoked by the deletion of their Node."""
+        return {name for name, record in self.node_records.items() if record.is_removed}
 
     def is_same_cluster(self, other: "StoreState") -> bool:
         """Tell this by the uid of `kube-system`, which outlasts restores and moves."""

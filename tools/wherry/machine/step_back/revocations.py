@@ -10,8 +10,10 @@ Wherry's own commands make for access are held back, and the plan names the othe
     bob as admin in blog     blog without that binding         no binding
     bob as admin in blog     no blog                           the namespace with its binding
     a join token             none of that name                 none
+    the node n1              its record says that it has left  that record, and no Node
+    the node n1              a later machine has joined as n1  that record
 
-No record of removals is needed, so this also holds for what earlier releases or kubectl deleted.
+Users need no record of removals, so this also holds for what earlier releases or kubectl deleted.
 """
 
 from collections.abc import Iterator, Mapping
@@ -21,6 +23,8 @@ from wherry.machine.step_back.plan_inputs import (
     BINDINGS,
     JOIN_TOKENS,
     NAMESPACES,
+    NODE_RECORDS,
+    NODES,
     USER_TOKENS,
     USERS,
     StoredObject,
@@ -54,7 +58,22 @@ def revocations(present: StoreState | None, saved: StoreState, *, keeps_keys: bo
         elif key in gone:
             edits[key] = None
     edits.update(_revoke_bindings(present, saved, removed))
+    edits.update(_keep_node_records(present, saved))
     return edits | {key: None for key in gone if key.startswith(JOIN_TOKENS)}
+
+
+def _keep_node_records(
+    present: StoreState, saved: StoreState
+) -> Iterator[tuple[str, StoredObject | None]]:
+    """Yield the present records, except where the backup knows of a later join or removal."""
+    before = saved.node_records
+    for name, record in present.node_records.items():
+        if name not in before or (
+            record != before[name] and record.changed_s >= before[name].changed_s
+        ):
+            yield NODE_RECORDS + name, present.objects[NODE_RECORDS + name]
+            if record.is_removed and NODES + name in saved.objects:
+                yield NODES + name, None  # with it, its subnet lease would open the tunnel
 
 
 def _revoke_bindings(
@@ -86,13 +105,16 @@ def _role_rank(binding: StoredObject) -> int:
     return _RANKS.get(binding.body.get("roleRef", {}).get("name", ""), len(_RANKS))
 
 
-def keys_to_report(edits: Edits) -> list[str]:
+def keys_to_report(edits: Edits, saved: StoreState) -> list[str]:
     """Return the keys of `edits` that the plan shows.
 
-    The key of a removed user's account stands for all other keys of that user.
+    The key of a removed user's account stands for all other keys of that user, and that of a
+    removed Node for its record.
     """
 
     def is_implied(key: str) -> bool:
+        if (own := edits[key] or saved.objects.get(key)) and own.is_membership:
+            return True
         if key.startswith(USER_TOKENS):
             return edits[key] is not None or USERS + key.removeprefix(USER_TOKENS) in edits
         return key.startswith(BINDINGS) and USERS + key.partition(_BINDING)[2] in edits

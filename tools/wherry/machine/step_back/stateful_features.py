@@ -47,6 +47,8 @@ class StatefulFeature:
         return release is not None and release.is_before(self.since)
 
 
+NODE_RECORDS: Final = StatefulFeature("0.7.0", RestoreEffect.STAYS_REVOKED)
+"""The revoked certificates of nodes (`pki/node_record.py`)."""
 FEATURES: Final = (
     StatefulFeature(
         "0.6.0",

@@ -13,6 +13,7 @@ from wherry.client.grpc_channel import RARE_PING_S
 from wherry.client.informer import Informer
 from wherry.machine.certificates.key_pairs import KeyPairFiles
 from wherry.machine.certificates.renewal import CertificateRenewer
+from wherry.machine.certificates.validity_period import REJOIN
 from wherry.machine.machine_file import grpc_endpoints
 from wherry.machine.masters.address_files import (
     write_address_files,
@@ -65,7 +66,7 @@ def finish_interrupted_renewal(machine: MachineConfig) -> None:
         if not _is_key_pair(pairs.read(name), pairs.read(name, "key")):
             raise ConfigError(
                 f"{pairs.path(name, 'crt')} and {name}.key are damaged or do not belong together: "
-                "run 'wherry join' again, which gets new ones"
+                f"to get new ones, {REJOIN}"
             )
 
 

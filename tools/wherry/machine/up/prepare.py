@@ -17,7 +17,7 @@ from wherry.machine.certificates.key_pairs import KeyPairFiles
 from wherry.machine.certificates.reloading_store_connections import CertificateReloadingNetwork
 from wherry.machine.certificates.validity_watch import issue_certificates
 from wherry.machine.datastore.startup_store_check import check_store, cluster_id
-from wherry.machine.init import ClusterInitOptions, parse_host
+from wherry.machine.init import ClusterInitOptions, parse_host, prepare_token_file
 from wherry.machine.life_cycle import refuse_unusable
 from wherry.machine.machine_name import resolve_machine_name
 from wherry.machine.masters.address_files import (
@@ -126,6 +126,7 @@ def _write_files(
     if machine.is_worker:
         finish_interrupted_renewal(machine)
     if "master" in machine.roles:
+        prepare_token_file(machine.directory)
         machine.manifests_directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         for note in addons.image_warnings(machine):
             log.warning("%s", note)

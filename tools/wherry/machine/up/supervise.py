@@ -131,6 +131,12 @@ async def supervise(
         )
 
         shared = SettingsPublisher(machine, lambda: supervisor.states()["apiserver"])
+    join_token = None
+    if "master" in machine.roles:
+        from wherry.machine.join.standing_token import JoinTokenKeeper  # late, as above
+        from wherry.machine.shared.settings_config_map import own_api_server
+
+        join_token = JoinTokenKeeper(machine.directory, own_api_server(machine), runtime.clock)
     programs = None
     if is_installed(machine.directory):
         has_containerd = "node" in machine.roles and given.get("runtime-endpoint") == OWN_ENDPOINT
@@ -162,6 +168,7 @@ async def supervise(
             "api-address": floating.problem if floating else None,
             "rotation": rotation.problem if rotation else None,
             "firewall": firewall.problem if firewall else None,
+            "join-token": join_token.problem if join_token else None,
             "retired": retired.problem if retired else None,
             **(programs.problems if programs else {}),
             **(shared.problems if shared else {}),
@@ -199,6 +206,10 @@ async def supervise(
                 from wherry.machine.masters.node_label import keep_node_labelled  # late, as above
 
                 group.create_task(keep_node_labelled(machine))
+            if {"master", "node"} <= machine.roles and machine.runtime != "hollow":
+                from wherry.machine.masters.own_node_record import keep_own_node_admitted  # late
+
+                group.create_task(keep_own_node_admitted(machine, supervisor.restart))
             if machine.is_worker:
                 group.create_task(maintain_node(machine, lists, runtime))
             for part in (floating, rotation, retired, shared, member, fellows, programs, firewall):
@@ -208,7 +219,11 @@ async def supervise(
                 follower = MoveFollower(machine, store, partial(supervisor.stop_child, "apiserver"))
                 group.create_task(_restart_after_move(follower))
                 group.create_task(end_empty_start(machine))
+            if join_token is not None:
+                group.create_task(join_token.run())
             await ready()
+            if join_token is not None:
+                await join_token.renew()  # scripts read the file next
             if member is not None:
                 await member.wait_until_listed()
             if floating is not None:

@@ -108,7 +108,8 @@ def _build_components(
 def _registry_config(flags: wherry_apiserver.ApiServerFlags) -> RegistryConfig:
     config = wherry_apiserver.registry_config(flags)
     # Suites create the ServiceAccount `default` themselves, and count a namespace's ConfigMaps.
-    return replace(config, namespace_content=False, tokens=_with_usable_signing_key(config.tokens))
+    tokens = _with_usable_signing_key(config.tokens)
+    return replace(config, namespace_content=False, revokes_nodes=False, tokens=tokens)
 
 
 def _with_usable_signing_key(tokens: TokenConfig) -> TokenConfig:

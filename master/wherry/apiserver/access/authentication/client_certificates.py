@@ -17,7 +17,7 @@ from wherry.api.clock import Clock
 from wherry.api.errors import UnauthorizedError
 from wherry.apiserver.access.authentication.credential_cache import CredentialCache
 from wherry.apiserver.verbs import ANONYMOUS, User
-from wherry.pki.certificates import fingerprint, identity, user_uid
+from wherry.pki.certificates import fingerprint, helper_node, identity, issued_at_s, user_uid
 from wherry.pki.chain.verify import ChainError
 from wherry.pki.client_trust import ClientTrust
 from wherry.pki.issuer_check import (
@@ -27,9 +27,16 @@ from wherry.pki.issuer_check import (
     not_after_s,
     parse_certificates,
 )
+from wherry.pki.node_record import ISSUED_EXTRA, NODE_EXTRA
+from wherry.pki.node_subjects import HELPER_OF_USER, NODE_PREFIX, NODES
 
 AUTHENTICATED: Final = "system:authenticated"
 CREDENTIAL: Final = "authentication.kubernetes.io/credential-id"
+
+
+def is_of_node(user: User) -> bool:
+    """Tell whether `user` has shown a certificate of a node's agent, proxy or DNS."""
+    return NODE_EXTRA in user.extra or (user.name in HELPER_OF_USER and CREDENTIAL in user.extra)
 
 
 def authenticated_groups(name: str, groups: Sequence[str]) -> tuple[str, ...]:
@@ -102,6 +109,9 @@ class ClientCertificateVerifier:
         if not name:
             return None
         extra = {CREDENTIAL: [f"X509SHA256={fingerprint(presented)}"]}
+        is_agent = NODES in groups and name.startswith(NODE_PREFIX)
+        if node := name.removeprefix(NODE_PREFIX) if is_agent else helper_node(presented):
+            extra |= {NODE_EXTRA: [node], ISSUED_EXTRA: [str(max(issued_at_s(presented), 0))]}
         return CertificateUser(User(name, authenticated_groups(name, groups), uid, extra), until_s)
 
     def _chain_valid_until(self, chain: Sequence[Certificate], now_s: float) -> float:

@@ -14,6 +14,7 @@ import orjson
 
 from wherry.api import Object
 from wherry.apiserver.access.authorization.rule import PolicyRule
+from wherry.pki import node_record
 from wherry.pki.node_subjects import BOOTSTRAPPERS, HELPERS, HOLLOW_NODES, MASTERS, NODES, SIGNER
 from wherry.pki.reserved import NAMES_CONFIG_MAP, NAMES_NAMESPACE
 
@@ -198,6 +199,10 @@ _OWN_ROLES: Final = {
     f"{NAMES_NAMESPACE}/wherry:apiserver-names": (
         [_service_account_subject("certificate-controller")],
         [_policy_rule("get", "configmaps", NAMES_CONFIG_MAP)],
+    ),
+    f"{node_record.NAMESPACE}/wherry:node-records": (
+        [_service_account_subject("certificate-controller")],
+        [_policy_rule("get create patch", "configmaps")],
     ),
     # A node follows the addresses of the masters.
     "default/wherry:apiserver-endpoints": (
