@@ -5,7 +5,7 @@ from ipaddress import IPv4Interface
 
 import pytest
 
-from wherry.api.errors import ConfigError
+from wherry.api.errors import ConfigError, UnavailableError
 from wherry.host.probe_report import PeerReport, ProbeReport
 from wherry.machine.install import file_templates, paths
 from wherry.machine.install import steps as do
@@ -29,6 +29,8 @@ from wherry.machine.process_plan import plan_processes
 from wherry.machine.settings.flags import build_settings
 from wherry.machine.settings.machine_config import machine_of
 from wherry.machine.trial.peer_verdict import PATIENCE_S, SETTLE_S, PeerOutcome, judge_peers
+from wherry.machine.upgrade_notes.catalogue import cluster_notes
+from wherry.machine.upgrade_notes.cluster_objects import ClusterObjects
 
 FACTS = MachineFacts(
     software=SoftwareEnvironment(directory=paths.LIB / "new", python="/usr/bin/python3"),
@@ -106,6 +108,17 @@ def test_the_plan_of_an_upgrade_begins_with_what_will_close(wanted):
         assert topic in line
     for facts in (FACTS, upgrading(replace(NEIGHBOUR, admits_only_members=True))):
         assert "closes" not in " ".join(map(do.describe, plan_install(wanted, facts)))
+
+
+def test_the_plan_names_objects_and_says_so_if_the_cluster_stops_answering(wanted):
+    def unanswered(_):
+        raise UnavailableError("no quorum")
+
+    sources = [lambda _: ["this upgrade closes Ingress a/b"], unanswered, unanswered]
+    notes = cluster_notes(ClusterObjects(lambda *_: [], now=0), sources)
+    lines = [*map(do.describe, plan_install(wanted, upgrading(NEIGHBOUR, cluster_notes=notes)))]
+    assert "this upgrade closes Ingress a/b" in lines
+    assert sum(each.startswith("not checked") and "no quorum" in each for each in lines) == 1
 
 
 def overlay_arguments(tmp_path, **flags):

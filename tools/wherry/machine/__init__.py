@@ -11,6 +11,7 @@ Setting up and running a machine:
     install/               installs Wherry as a service; `kubectl/` adds kubectl, and `trial/` tries
                            a pod
     installer              performs those steps, also around a restore
+    upgrade_notes/         names the cluster's objects that an upgrade closes or moves
     settings/, shared/     this machine's flags, and the settings that all masters must share
     preflight              the checks before a start
     addons, addon_process  the manifests and processes of add-ons

@@ -10,7 +10,7 @@ import msgspec
 from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
 from wherry.machine.backup.runtime_settings import restore_settings_steps
-from wherry.machine.install import file_templates, paths, steps
+from wherry.machine.install import file_templates, paths, steps, upgrade
 from wherry.machine.install.checks import run_preflight_checks
 from wherry.machine.install.desired_state import data_directory, desired_installation
 from wherry.machine.install.facts import DesiredInstallation, MachineFacts
@@ -22,6 +22,7 @@ from wherry.machine.install.step_runner import StepRunner
 from wherry.machine.masters.skipped_release import refuse_skipped_release
 from wherry.machine.settings.flag_merging import Values
 from wherry.machine.shared.inherited_mirror import inherited_mirror
+from wherry.machine.upgrade_notes.api_reading import read_cluster_notes
 
 
 @dataclass(kw_only=True)
@@ -83,6 +84,8 @@ class Installer:
             if not self.installs:
                 refuse_skipped_release(wanted, facts, joining=joining)
             self._run_checks(wanted, facts)
+            if not joining and upgrade.closes_access(facts.installed):
+                facts = replace(facts, cluster_notes=read_cluster_notes(wanted, facts.now))
         return wanted, facts
 
     def prepare_restore(self, *, needs_restic: bool) -> None:

@@ -212,6 +212,7 @@ class MachineFacts:
         runtime_config: The text of `containerd.toml`; "" if there is none.
         is_containerd_current: Wherry's containerd works, with the program and settings on disk.
         kubectl: What `kubectl` runs on a master; None if there is none.
+        cluster_notes: What an upgrade closes or moves among the cluster's objects.
     """
 
     installed: Installed = Installed()
@@ -242,6 +243,7 @@ class MachineFacts:
     runtime_config: str = ""
     is_containerd_current: bool = False
     kubectl: KubectlProgram | None = None
+    cluster_notes: tuple[str, ...] = ()
 
     def missing_programs(self, wanted: DesiredInstallation) -> list[str]:
         """Return the programs that the installation needs and the machine does not have."""

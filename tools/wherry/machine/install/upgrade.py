@@ -33,12 +33,17 @@ def current_environment(installed: Installed) -> Path | None:
     return None
 
 
+def closes_access(installed: Installed) -> bool:
+    """Tell whether this is an upgrade from a release that left open what this one closes."""
+    if current := current_environment(installed):
+        return not installed.release_of(current).admits_only_members
+    return installed.running
+
+
 def closing_notes(wanted: DesiredInstallation, facts: MachineFacts) -> Iterator[str]:
     """Yield a line for each way into the cluster that was open, and that this upgrade closes."""
     installed = facts.installed
-    current = current_environment(installed)
-    is_new = current is None and not installed.running
-    if is_new or (current and installed.release_of(current).admits_only_members):
+    if not closes_access(installed):
         return
     if wanted.node and wanted.overlay:
         yield "this upgrade closes the tunnel's port to all machines but the cluster's nodes"
@@ -59,6 +64,7 @@ def closing_notes(wanted: DesiredInstallation, facts: MachineFacts) -> Iterator[
             f"this upgrade closes the ports of agent, tunnel and Raft in {facts.firewall.tool} to "
             "all machines but the cluster's"
         )
+    yield from facts.cluster_notes
 
 
 def snapshot_file(data_dir: Path) -> Path:
