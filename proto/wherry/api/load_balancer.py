@@ -15,6 +15,7 @@ NODE_ADDRESSES: Final = "NodeAddresses"
 EXCLUDE_LABEL: Final = "node.kubernetes.io/exclude-from-external-load-balancers"
 METALLB_PREFIXES: Final = ("metallb.io/", "metallb.universe.tf/")
 METALLB_ADDRESSES: Final = "loadBalancerIPs"
+METALLB_POOL: Final = "address-pool"
 METALLB_SHARING: Final = "allow-shared-ip"
 
 

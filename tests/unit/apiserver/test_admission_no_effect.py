@@ -40,9 +40,9 @@ async def warnings(w: World, kind: Kind, text: str, *, dry_run: bool = True) -> 
     [
         (
             kinds.SERVICE,
-            "metadata: {annotations: {metallb.io/address-pool: a, metallb.io/allow-shared-ip: b}}\n"
-            + BALANCER,
-            "[metallb.io/address-pool] has no effect without MetalLB",
+            "metadata: {annotations: {metallb.io/ip-allocated-from-pool: a,"
+            " metallb.io/allow-shared-ip: b}}\n" + BALANCER,
+            "[metallb.io/ip-allocated-from-pool] has no effect without MetalLB",
             deployment("quay.io/metallb/controller:v0.15.2"),
         ),
         (

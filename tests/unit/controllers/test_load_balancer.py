@@ -323,3 +323,18 @@ async def test_servicelbs_labels_choose_the_nodes(c: Cluster) -> None:
     assert enable in await c.shown("a")
     await c.patch(NODE, "n1", metadata={"labels": {enable: "true", pool: "edge"}})
     assert await c.shown("a") == "192.0.2.1"
+
+
+@story
+async def test_service_that_names_a_pool_waits_for_it_and_has_it_alone(c: Cluster) -> None:
+    private = {"metallb.io/address-pool": "private"}
+    assert "add the key addresses.private" in await c.ask("db", private, 5432)
+    await c.create(CONFIG_MAP, CONFIG, data={"addresses": "192.0.2.10"})
+    assert "there is no address pool 'private'" in await c.shown("db")
+    await c.patch(CONFIG_MAP, CONFIG, data={"addresses.private": "192.0.2.20-192.0.2.21"})
+    assert await c.shown("db") == "192.0.2.20"
+    assert await c.add("web") == "192.0.2.10"
+    assert "no address is free" in await c.add("more")
+    assert "to the key addresses.private" in await c.ask(
+        "pinned", private, 80, loadBalancerIP="192.0.2.10"
+    )

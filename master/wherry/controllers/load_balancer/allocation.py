@@ -27,10 +27,15 @@ from wherry.controllers.load_balancer.requested_addresses import (
     annotated_addresses,
     enabled_nodes,
     requested_addresses,
+    requested_pool,
     sharing_key,
     why_not_shared,
 )
-from wherry.controllers.load_balancer.settings import CONFIG_MAP_KEY, LoadBalancerSettings
+from wherry.controllers.load_balancer.settings import (
+    CONFIG_MAP_KEY,
+    NAMED_POOL,
+    LoadBalancerSettings,
+)
 
 MAX_NODES: Final = 16
 """The most node addresses in one status: each address costs rules on every node."""
@@ -76,7 +81,10 @@ class AddressAllocator:
         self._nodes = sorted(nodes, key=lambda node: node.metadata.name)
         self._hosts = {*masters, *(a.address for node in nodes for a in node.status.addresses)}
         taken = self._hosts | settings.reserved_addresses
-        self._pool = [address for address in settings.pool if address not in taken]
+        self._pools = {
+            name: [address for address in pool if address not in taken]
+            for name, pool in {"": settings.pool, **settings.named_pools}.items()
+        }
         self._requested = {address for each in services for address in requested_addresses(each)}
         self._holders: dict[Port, str] = {}  # of the nodes' ports
         self._sharers = defaultdict[str, list[Service]](list)  # by address, the oldest first
@@ -100,37 +108,42 @@ class AddressAllocator:
         """
         if IPV4 not in service_ip_families(service):
             return AddressDecision("NoPoolAddress", obstacle="the pool has only IPv4 addresses")
+        if obstacle := why_pool_unknown(service, self._settings):
+            return AddressDecision("NoPoolAddress", obstacle=obstacle)
+        name = requested_pool(service)
+        pool = self._pools[name]
+        key = NAMED_POOL + name if name else "addresses"
+        where = f"the pool {name + ' ' if name else ''}of ConfigMap {CONFIG_MAP_KEY}"
         wanted = requested_addresses(service)
-        held = [address for address in addresses_of(service) if address in self._pool]
+        held = [address for address in addresses_of(service) if address in pool]
         if not wanted:
-            shared = [a for a in self._pool if self._sharers[a]] if sharing_key(service) else []
-            free, withheld = self._unrequested_addresses(service)
+            shared = [a for a in pool if self._sharers[a]] if sharing_key(service) else []
+            free, withheld = self._unrequested_addresses(service, pool)
             for address in (*held, *shared, *free):
                 if not self._why_address_unavailable(service, address):
                     return self._claim_address(service, address)
-            obstacle = f"no address is free in the pool of ConfigMap {CONFIG_MAP_KEY}"
+            obstacle = f"no address is free in {where}"
             if kept := next((each for each in withheld if not self._sharers[each]), ""):
                 obstacle += f"; ConfigMap {RECORD_KEY} keeps {kept}, unless it is asked for"
             return AddressDecision("NoPoolAddress", obstacle=obstacle)
         if wanted[0] in self._settings.reserved_addresses:
             why = "it is the --api-address of the masters"
-        elif wanted[0] not in self._pool:
-            why = "it is a node's" if wanted[0] in self._hosts else "add it to the key addresses"
+        elif wanted[0] not in pool:
+            why = "it is a node's" if wanted[0] in self._hosts else f"add it to the key {key}"
         elif not (why := self._why_address_unavailable(service, wanted[0])):
             rest = ", ".join(wanted[1:])
             return self._claim_address(
                 service, wanted[0], rest and f"{rest}: at most one IPv4 address is supported"
             )
-        obstacle = (
-            f"loadBalancerIP {wanted[0]!r} is not free in the pool of ConfigMap {CONFIG_MAP_KEY}: "
-            f"{why}"
-        )
+        obstacle = f"loadBalancerIP {wanted[0]!r} is not free in {where}: {why}"
         for address in held if annotated_addresses(service) else ():
             if not self._why_address_unavailable(service, address):
                 return self._claim_address(service, address, obstacle)
         return AddressDecision("NoPoolAddress", obstacle=obstacle)
 
-    def _unrequested_addresses(self, service: Service) -> tuple[list[str], list[str]]:
+    def _unrequested_addresses(
+        self, service: Service, pool: Sequence[str]
+    ) -> tuple[list[str], list[str]]:
         """Return the addresses to try for the Service, the best first, and those withheld from it.
 
         A router may still forward to the address of a deleted Gateway `external`. It goes out last,
@@ -144,7 +157,7 @@ class AddressAllocator:
         unused = []
         inherited = []
         withheld = []
-        for address in (each for each in self._pool if each not in self._requested):
+        for address in (each for each in pool if each not in self._requested):
             if own and own.address == address:
                 former.append(address)
             elif address not in recorded:
@@ -259,6 +272,20 @@ class AddressAllocator:
                 yield port, f"{name} of the nodes is taken by Service {holder}"
             elif holder is None and host_ports[port] and origin_of(service) == NODE_ADDRESSES:
                 yield port, f"{name} is the hostPort of a pod"
+
+
+def why_pool_unknown(service: Service, settings: LoadBalancerSettings) -> str:
+    """Say that the Service names a pool which the settings lack; "" if it does not.
+
+    A pool is named to keep a Service off the addresses to which a router forwards.
+    """
+    name = requested_pool(service)
+    if not name or name in settings.named_pools:
+        return ""
+    return (
+        f"there is no address pool {name[:80]!r}: add the key {NAMED_POOL}{name[:80]} to ConfigMap "
+        f"{CONFIG_MAP_KEY}, or remove the annotation address-pool"
+    )
 
 
 def service_ip_families(service: Service) -> Sequence[str]:

@@ -55,6 +55,7 @@ from wherry.controllers.load_balancer.requested_addresses import (
     ENABLE_LABEL,
     POOL_LABEL,
     metallb_classes,
+    requested_pool,
 )
 from wherry.controllers.load_balancer.settings import (
     CONFIG_MAP_KEY,
@@ -232,6 +233,9 @@ def _effective_class(
     if service.spec.type != "LoadBalancer" or (addresses_of(service) and not origin_of(service)):
         return ""
     if not metallb and is_metallb_class(service.spec.load_balancer_class or ""):
+        return POOL
+    is_ours = (service.spec.load_balancer_class or settings.default_class) in (NODES, POOL)
+    if is_ours and requested_pool(service):
         return POOL
     if OWNER_ANNOTATION in service.metadata.annotations and settings.default_class in (NODES, POOL):
         return service.spec.load_balancer_class or POOL

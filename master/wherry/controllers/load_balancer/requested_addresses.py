@@ -4,7 +4,12 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from wherry.api.families import IPV4, family_of
-from wherry.api.load_balancer import METALLB_ADDRESSES, METALLB_PREFIXES, METALLB_SHARING
+from wherry.api.load_balancer import (
+    METALLB_ADDRESSES,
+    METALLB_POOL,
+    METALLB_PREFIXES,
+    METALLB_SHARING,
+)
 from wherry.api.objects import Node, Service
 from wherry.api.products import METALLB
 from wherry.controllers.views import Deployment
@@ -29,6 +34,11 @@ def requested_addresses(service: Service) -> list[str]:
     """Return the addresses that the Service asks for, the IPv4 ones first."""
     wanted = annotated_addresses(service) or filter(None, [service.spec.load_balancer_ip])
     return sorted(wanted, key=lambda address: family_of(address) != IPV4)
+
+
+def requested_pool(service: Service) -> str:
+    """Return the value of the Service's MetalLB annotation `address-pool`, "" if absent."""
+    return _metallb_annotation(service, METALLB_POOL)
 
 
 def sharing_key(service: Service) -> str:
