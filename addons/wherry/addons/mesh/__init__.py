@@ -5,7 +5,7 @@ Envoy's resources in step with the cluster's objects. ADR 129 has the design.
 
     informers -> object_index.py -> translate.py -> xds_feed.py -> the nodes' relays (`wherry.xds`)
                                  |  outbound.py: a Service, a pod's address; routes/
-                                 |  inbound.py: a pod; security_policy.py
+                                 |  inbound.py: a pod; security_policy.py, path_matchers.py
                                  -> status.py
 
 `views.py` has the fields of Istio's kinds that are served; `crds.py` refuses all others,

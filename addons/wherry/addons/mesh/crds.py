@@ -4,6 +4,9 @@ An API server drops the fields that a schema lacks, and tells only clients that 
 AuthorizationPolicy would then allow more than its author wrote. So the schemas keep unknown fields,
 and a ValidatingAdmissionPolicy refuses them by name. Both are made from the classes in `views.py`.
 
+An AuthorizationPolicy that Istio would enforce is the exception. If it were refused, the rest of
+its file would be applied without it. So it is stored with a warning, and denies all requests.
+
 The same policy has the rules for values, from `validation_rules.py`. It judges only a spec that is
 new or has changed, so an object from before a rule can still get a status, lose its finalizers and
 be deleted.
@@ -58,12 +61,14 @@ def build_crds() -> Iterator[Json]:
     for kind, spec in SPECS.items():
         short, column, path = _SHORT_NAME_AND_COLUMN[kind]
         first = ".status.conditions[0]"
-        schema = {
+        schema: Json = {
             "type": "object",
             "description": _description(spec),
             "required": ["spec"] if kind.group == NETWORKING else [],
             "properties": {"spec": _openapi_schema(inspect.type_info(spec)), "status": _KEEP},
         }
+        if kind == AUTHORIZATION_POLICY:
+            _admit_istios_values(schema["properties"]["spec"]["properties"])
         version = {
             "served": True,
             "schema": {"openAPIV3Schema": schema},
@@ -96,23 +101,39 @@ def build_crds() -> Iterator[Json]:
         )
 
 
+def _admit_istios_values(spec: Json) -> None:
+    """Widen the schema of an AuthorizationPolicy to the values that only Istio enforces."""
+    spec["action"]["enum"].append("CUSTOM")
+    rule = spec["rules"]["items"]["properties"]
+    key = rule["when"]["items"]["properties"]["key"]
+    key["pattern"] += f"|{validation_rules.ISTIO_CONDITION_KEY}"
+    operation = rule["to"]["items"]["properties"]["operation"]["properties"]
+    for name in ("paths", "notPaths"):
+        operation[name]["items"]["pattern"] = r"^[^\x00\r\n]+$"
+
+
+def _add_unknown_fields_check(checks: Json, kind: Kind, consequence: str = "") -> None:
+    message = "Wherry's mesh does not serve "
+    hint = f"; kubectl explain {kind.kind.lower()}.spec --recursive lists what it serves"
+    served = {
+        "expression": "size(variables.unknown) == 0",
+        "messageExpression": f'"{message}" + variables.unknown.join(", ") + "{consequence}{hint}"',
+        "message": f"{message}one of these fields{consequence}{hint}",
+    }
+    unknown = _flat_list_cel(_unknown_fields_cel, SPECS[kind])
+    checks["variables"].insert(0, {"name": "unknown", "expression": unknown})
+    checks["validations"].insert(0, served)
+
+
 def build_admission_policies() -> Iterator[tuple[Kind, Json]]:
     """Yield the ValidatingAdmissionPolicies and bindings that check mesh routes and policies.
 
     `manifests/pilot.yaml` lists their names too.
     """
     for kind, spec in SPECS.items():
-        unknown = _flat_list_cel(_unknown_fields_cel, spec)
-        message = "Wherry's mesh does not serve "
-        hint = f"; kubectl explain {kind.kind.lower()}.spec --recursive lists what it serves"
-        served = {
-            "expression": "size(variables.unknown) == 0",
-            "messageExpression": f'"{message}" + variables.unknown.join(", ") + "{hint}"',
-            "message": f"{message}one of these fields{hint}",
-        }
         checks = _policy_validations(spec, validation_rules.RULES[kind])
-        checks["variables"].insert(0, {"name": "unknown", "expression": unknown})
-        checks["validations"].insert(0, served)
+        if kind != AUTHORIZATION_POLICY:
+            _add_unknown_fields_check(checks, kind)
         yield from _policy_and_binding(kind.qualified, [kind], _NEW_SPEC, checks)
     condition = f"{_NEW_SPEC} && {validation_rules.HAS_SERVICE_PARENT}"
     yield from _policy_and_binding(
@@ -122,6 +143,7 @@ def build_admission_policies() -> Iterator[tuple[Kind, Json]]:
         _policy_validations(RouteSpec, validation_rules.HTTP_ROUTE),
     )
     warnings = _policy_validations(SPECS[AUTHORIZATION_POLICY], validation_rules.WARNINGS)
+    _add_unknown_fields_check(warnings, AUTHORIZATION_POLICY, validation_rules.DENIES_ALL)
     yield from _policy_and_binding(
         "wherry-mesh-advice", [AUTHORIZATION_POLICY], _NEW_SPEC, warnings, "Warn"
     )

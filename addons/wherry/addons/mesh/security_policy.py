@@ -19,6 +19,7 @@ from msgspec import structs
 
 from wherry.addons.mesh.matching import MeshRequest, condition_matches
 from wherry.addons.mesh.object_index import ObjectIndex
+from wherry.addons.mesh.path_matchers import admitting_matcher, excluding_matcher
 from wherry.addons.mesh.views import (
     AUTHORIZATION_POLICY,
     PEER_AUTHENTICATION,
@@ -100,7 +101,8 @@ class PodAuthorization:
                 *for_all,
                 *objects.policies_selecting(AUTHORIZATION_POLICY, namespace, pod),
             ):
-                if not is_dry_run(each):
+                is_elsewhere = each.has_targets and namespace != pod.metadata.namespace
+                if not (is_dry_run(each) or is_elsewhere):
                     found._add_policy(each, http=http)
         found.rules = dict(sorted(found.rules.items(), reverse=True))
         return found
@@ -255,7 +257,7 @@ def translate_to_rbac(config: IstioObject, *, http: bool) -> Json:
         raise ValueError(config.problem)
     rules = {}
     for index, rule in enumerate(config.spec.rules):
-        builder = _RbacRuleBuilder(config.metadata.namespace, http)
+        builder = _RbacRuleBuilder(config.metadata.namespace, http, config.spec.action == "DENY")
         built = builder.build(rule)
         if not (builder.skipped and config.spec.action == "ALLOW"):
             rules[f"{config.metadata.key}/{index}"] = built
@@ -266,6 +268,7 @@ def translate_to_rbac(config: IstioObject, *, http: bool) -> Json:
 class _RbacRuleBuilder:
     namespace: str
     http: bool
+    denies: bool = False
     skipped: bool = False
     """A condition was left out because it needs HTTP."""
 
@@ -304,12 +307,15 @@ class _RbacRuleBuilder:
     def _operation_permissions(self, of: Operation) -> Iterator[Json]:
         yield from _include_exclude_matchers("rules", _port_matcher, of.ports, of.not_ports)
         host = partial(_header_matcher, ":authority", ignore_case=True)
+        listed = excluding_matcher if self.denies else admitting_matcher
+        excepted = admitting_matcher if self.denies else excluding_matcher
         yield from self._keep_if_http(
             *_include_exclude_matchers("rules", host, of.hosts, of.not_hosts),
             *_include_exclude_matchers(
                 "rules", partial(_header_matcher, ":method"), of.methods, of.not_methods
             ),
-            *_include_exclude_matchers("rules", _path_matcher, of.paths, of.not_paths),
+            *_include_exclude_matchers("rules", listed, of.paths, None),
+            *_include_exclude_matchers("rules", excepted, None, of.not_paths),
         )
 
     def _when_conditions(self, side: str, of: RuleCondition) -> list[Json]:
@@ -399,10 +405,6 @@ def _header_matcher(name: str, value: str, *, ignore_case: bool = False) -> Json
             "string_match": _string_matcher(value) | {"ignore_case": ignore_case},
         }
     }
-
-
-def _path_matcher(value: str) -> Json:
-    return {"url_path": {"path": _string_matcher(value)}}
 
 
 _CONDITIONS: Final[Mapping[str, Callable[[str], Json]]] = {

@@ -14,6 +14,7 @@ from wherry.addons.mesh.routes.route_parts import FIELD_NAME
 from wherry.addons.mesh.routes.virtual_service import AUTHORITY, FORMAT
 from wherry.addons.mesh.views import (
     AUTHORIZATION_POLICY,
+    CONDITION_KEY,
     DESTINATION_RULE,
     PEER_AUTHENTICATION,
     VIRTUAL_SERVICE,
@@ -171,7 +172,27 @@ _AUTHORIZATION_POLICY: Final = (
 
 _HTTP_FIELDS: Final = ("hosts", "notHosts", "methods", "notMethods", "paths", "notPaths")
 _ON_HEADER: Final = "rule.?when.orValue([]).exists(w, w.key.startsWith('request.'))"
+ISTIO_CONDITION_KEY: Final = (
+    r"^(request[.](auth[.]|headers\[).+|remote[.]ip|connection[.]sni|experimental[.].+"
+    r"|source[.](serviceAccount|trustDomain))$"
+)
+DENIES_ALL: Final = ", so the policy denies all requests to its pods"
 WARNINGS: Final = (
+    ValidationRule(
+        "customAction", r"^spec\.action", "self != 'CUSTOM'", f"CUSTOM is not served{DENIES_ALL}"
+    ),
+    ValidationRule(
+        "conditionKeys",
+        r"when\[\]\.key",
+        f"self.matches({cel_string_literal(CONDITION_KEY)})",
+        f"is not served{DENIES_ALL}",
+    ),
+    ValidationRule(
+        "pathTemplates",
+        r"operation\.(paths|notPaths)\[\]",
+        _full_match_cel("[^{}]*"),
+        f"is a template, which is not served{DENIES_ALL}",
+    ),
     ValidationRule(
         "denyWithoutPorts",
         "^spec",

@@ -58,7 +58,7 @@ _RETRY_ON: Final = (
     "|retriable-status-codes|cancelled|deadline-exceeded|internal|resource-exhausted|unavailable"
     "|[1-5][0-9][0-9])"
 )
-_CONDITION_KEY: Final = (
+CONDITION_KEY: Final = (
     r"^(request[.]headers\[[-_.A-Za-z0-9]+\]|source[.](ip|namespace|principal)"
     r"|destination[.](ip|port))$"
 )
@@ -147,7 +147,7 @@ class RuleTo(StrictView, frozen=True, kw_only=True):
 class RuleCondition(StrictView, frozen=True, kw_only=True):
     """A further condition."""
 
-    key: Annotated[str, Meta(pattern=_CONDITION_KEY)]
+    key: Annotated[str, Meta(pattern=CONDITION_KEY)]
     values: Values = None
     not_values: Values = None
 
@@ -362,7 +362,8 @@ class _RawIstioObject(View, frozen=True, kw_only=True):
 class IstioObject(View, frozen=True, kw_only=True):
     """An object of one of Istio's kinds. If its spec is not served, `problem` says why.
 
-    Such an object is stored if it came before the admission policy, or under Istio's definitions.
+    Such an object is stored if it came before the admission policy, or under Istio's definitions,
+    or if it is an AuthorizationPolicy that Istio would enforce.
     It must not be skipped as an informer would: a policy among them must still fail closed.
     """
 
@@ -373,6 +374,8 @@ class IstioObject(View, frozen=True, kw_only=True):
     problem: str = ""
     labels: dict[str, str] = {}
     """The labels of a policy's selector; empty if even the selector cannot be read."""
+    has_targets: bool = False
+    """It has `targetRefs`, which are not served, and which name objects of its own namespace."""
 
     @classmethod
     def decode(cls, kind: Kind, raw: bytes) -> Self:
@@ -392,7 +395,14 @@ class IstioObject(View, frozen=True, kw_only=True):
         meta = stored.metadata
         status = stored.status
         return cls(
-            kind=kind, metadata=meta, status=status, spec=spec, problem=problem, labels=labels
+            kind=kind,
+            metadata=meta,
+            status=status,
+            spec=spec,
+            problem=problem,
+            labels=labels,
+            has_targets=isinstance(given, dict)
+            and bool(given.get("targetRefs") or given.get("targetRef")),
         )
 
 

@@ -7,28 +7,23 @@ import orjson
 import pytest
 
 from support.apiserver.mesh_identity import running
-from support.apiserver.registry_world import in_world
+from support.apiserver.registry_world import ADMIN, in_world
 from support.objects.mesh import KINDS, obj
 from wherry.addons.mesh.crd_installer import is_real_istio_installed
 from wherry.addons.mesh.master import run_crd_controller
 from wherry.addons.mesh.pilot import Pilot
 from wherry.api import kinds
 from wherry.api.errors import StatusError
+from wherry.apiserver.verbs import ApiRequest
 
 TO_WEB = "route: [{destination: {host: web}}]"
 REFUSED = [
-    (
-        "AuthorizationPolicy",
-        "rules: [{from: [{source: {requestPrincipals: [a]}}], too: []}]",
-        "does not serve spec.rules[].too, spec.rules[].from[].source.requestPrincipals;",
-    ),
-    ("AuthorizationPolicy", "targetRefs: []", "does not serve spec.targetRefs;"),
-    ("AuthorizationPolicy", "action: CUSTOM", "supported values"),
+    ("AuthorizationPolicy", "action: AUDIT", "supported values"),
     ("AuthorizationPolicy", "rules: [{from: [{source: {principals: []}}]}]", "at least 1"),
     ("AuthorizationPolicy", "rules: [{from: [{source: {principals: null}}]}]", "at least 1"),
     (
         "AuthorizationPolicy",
-        "rules: [{when: [{key: request.auth.principal, values: [a]}]}]",
+        "rules: [{when: [{key: request.principal, values: [a]}]}]",
         "when[0].key",
     ),
     ("PeerAuthentication", "portLevelMtls: {'80': {mod: STRICT}}", "spec.portLevelMtls.*.mod;"),
@@ -60,6 +55,16 @@ REFUSED = [
         "loadBalancer.consistentHash;",
     ),
 ]
+ONLY_ISTIO_ENFORCES = [
+    (
+        "rules: [{from: [{source: {requestPrincipals: [a]}}], too: []}]",
+        "does not serve spec.rules[].too, spec.rules[].from[].source.requestPrincipals,",
+    ),
+    ("targetRefs: [{kind: Service, name: web}]", "does not serve spec.targetRefs,"),
+    ("{action: CUSTOM, rules: [{}]}", "CUSTOM is not served"),
+    ("rules: [{when: [{key: 'request.auth.claims[a]', values: [a]}]}]", "request.auth.claims"),
+    ("rules: [{to: [{operation: {notPaths: ['/a/{*}']}}]}]", "is a template"),
+]
 
 
 async def prepare(w):
@@ -71,6 +76,18 @@ async def prepare(w):
 async def create(w, kind, spec):
     body = obj(kind, "a", spec) | {"apiVersion": KINDS[kind].api_version}
     await w.api.create(KINDS[kind], orjson.dumps(body), "shop")
+
+
+async def check_policy_is_stored_and_denies(w, spec, words):
+    kind = KINDS["AuthorizationPolicy"]
+    row = w.registry.catalogue.find_by_api_kind(kind.api_version, kind.kind)
+    request = ApiRequest("create", row, "shop", user=ADMIN)
+    await w.registry.create(request, obj(kind.kind, "a", spec) | {"apiVersion": kind.api_version})
+    assert any(words in each and "denies all requests" in each for each in request.warnings), spec
+    await asyncio.sleep(10)
+    (condition, *_) = (await w.get(kind, "a", "shop"))["status"]["conditions"]
+    assert "denies all requests" in condition["message"]
+    await w.api.delete(kind, "a", "shop")
 
 
 def test_unsupported_mesh_fields_are_rejected_and_the_rest_gets_a_status():
@@ -86,6 +103,8 @@ def test_unsupported_mesh_fields_are_rejected_and_the_rest_gets_a_status():
                 with pytest.raises(StatusError) as refusal:
                     await create(w, kind, spec)
                 assert words in refusal.value.message
+            for spec, words in ONLY_ISTIO_ENFORCES:
+                await check_policy_is_stored_and_denies(w, spec, words)
             await create(w, "AuthorizationPolicy", None)
             await create(
                 w, "VirtualService", f"{{hosts: [web], gateways: [mesh], http: [{{{TO_WEB}}}]}}"
