@@ -53,7 +53,7 @@ items:
       ports: [{port: 80, targetPort: 8080}]
   - apiVersion: gateway.networking.k8s.io/v1
     kind: Gateway
-    metadata: {name: shop}
+    metadata: {name: shop, annotations: {wherry.io/address: shared}}
     spec:
       gatewayClassName: wherry
       listeners: [{name: http, port: 80, protocol: HTTP}]

@@ -65,6 +65,7 @@ class ListenerTls(View, frozen=True, kw_only=True):
     mode: str = "Terminate"
     certificate_refs: list[Reference] = []
     frontend_validation: Any = None
+    options: dict[str, Any] = {}
 
 
 class Listener(View, frozen=True, kw_only=True):

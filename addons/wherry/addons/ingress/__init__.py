@@ -20,6 +20,7 @@ it at each change.
     input_validation       checks users' text before it enters the table
     host_ownership         which namespace owns a host; `namespace_budget` bounds what each adds to
                            the table
+    protection/            keeps a protection from being dropped or evaded
     challenge              the rules that answer HTTP-01 challenges for the ACME add-on
     status, publisher      derive statuses, Events and Service ports, and write them
     mesh_sidecar           gives HAProxy's pods a sidecar while the mesh is on

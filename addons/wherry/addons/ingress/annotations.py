@@ -16,6 +16,7 @@ from wherry.addons.ingress.annotation_reader import AnnotationReader, choice_par
 from wherry.addons.ingress.authentication import parse_basic_auth, parse_forward_auth
 from wherry.addons.ingress.cluster_view import IngressClusterView
 from wherry.addons.ingress.foreign_annotations import PREFIX, ForeignAnnotations, parse_foreign
+from wherry.addons.ingress.protection import keys
 from wherry.addons.ingress.routing_table import (
     ALL,
     MAX_HEADER_BYTES,
@@ -28,13 +29,6 @@ from wherry.addons.ingress.routing_table import (
 )
 from wherry.api.objects import ObjectMeta
 
-_PROTECTING: Final = re.compile(
-    r"auth-(?!realm|cache-|keepalive|always-set-cookie|method|signin|request-redirect|response-headers"
-    r"|secret-type|tls-(?:verify-depth|error-page|pass-)).*"
-    r"|.*-snippet|enable-modsecurity|enable-owasp-core-rules|ssl-passthrough"
-    r"|proxy-ssl-(?:secret|verify)|global-rate-limit"
-)
-"""To ignore one of these could expose a backend that was meant to be protected."""
 _CORS: Final = {
     "allow-methods": "GET, PUT, POST, DELETE, PATCH, OPTIONS",
     "allow-headers": "DNT,Keep-Alive,User-Agent,X-Requested-With,If-Modified-Since,Cache-Control,"
@@ -72,11 +66,13 @@ class AnnotationOptions:
     warnings: tuple[tuple[str, str], ...] = ()
 
 
-def parse_options(meta: ObjectMeta, host: str, cluster: IngressClusterView) -> AnnotationOptions:
+def parse_options(
+    meta: ObjectMeta, host: str, cluster: IngressClusterView, why_closed: str = ""
+) -> AnnotationOptions:
     """Parse the ingress-nginx annotations of an Ingress, for its rules with `host`.
 
     If an access restriction is invalid or unsupported, the Ingress answers 503, or gets no requests
-    if it is a canary.
+    if it is a canary. So it does with `why_closed`, which its class gives.
     """
     take = AnnotationReader(meta.annotations)
     foreign = parse_foreign(meta.annotations)
@@ -89,12 +85,14 @@ def parse_options(meta: ObjectMeta, host: str, cluster: IngressClusterView) -> A
     try:
         action = _apply_redirects(
             take,
-            _apply_access_control(take, _parse_proxy_settings(take), meta.namespace, host, cluster),
+            _apply_access_control(take, _parse_proxy_settings(take), meta, host, cluster),
         )
-        refusals = foreign.refusals + _unsupported_annotations(take.left)
+        refusals = _unsupported_annotations(meta, take, foreign)
     except ValueError as error:
         action = RoutingAction()
         refusals = [str(error)]
+    if why_closed:
+        refusals.append(why_closed)
     if refusals:
         why = ("InvalidAnnotation", f"{'; '.join(refusals)}; the Ingress is not served")
         canary = canary and Canary(0, None, None)
@@ -126,25 +124,45 @@ def parse_protections(
     """
     take = AnnotationReader(meta.annotations)
     foreign = parse_foreign(meta.annotations)
-    action = _apply_access_control(take, RoutingAction(), meta.namespace, host, cluster)
-    if refusals := foreign.refusals + _unsupported_annotations(take.left):
+    action = _apply_access_control(take, RoutingAction(), meta, host, cluster)
+    if refusals := _unsupported_annotations(meta, take, foreign):
         raise ValueError("; ".join(refusals))
     ignored = [f"no effect: {PREFIX}{name}" for name, value in sorted(take.left.items()) if value]
     https_only = action.https_only or foreign.https_only
     return replace(action, https_only=https_only), ignored + take.invalid
 
 
-def _unsupported_annotations(left: Mapping[str, str]) -> list[str]:
+def _unsupported_annotations(
+    meta: ObjectMeta, take: AnnotationReader, foreign: ForeignAnnotations
+) -> list[str]:
+    """Return a refusal for each annotation that asks for a protection, and has not been taken."""
+    left = take.left
     if input_validation.is_off(left.get("auth-tls-verify-client") or "on"):
         left = {name: value for name, value in left.items() if not name.startswith("auth-tls-")}
-    asked = (name for name, value in sorted(left.items()) if not input_validation.is_off(value))
-    return [f"{PREFIX}{name} is not supported" for name in asked if _PROTECTING.fullmatch(name)]
+    unread = {
+        key: value
+        for key, value in meta.annotations.items()
+        if (
+            key.removeprefix(PREFIX) in left
+            if key.startswith(PREFIX)
+            else key not in foreign.handled
+        )
+    }
+    return [_describe_unsupported(key) for key in keys.protecting_keys(unread)]
+
+
+def _describe_unsupported(key: str) -> str:
+    if keys.names_entry_points(key):
+        return f"{key}: only web and websecure are known"
+    if key.startswith("ingress.kubernetes.io/"):
+        return f"{key} is not supported; write nginx.{key}"
+    return keys.describe_unsupported([key])
 
 
 def _apply_access_control(
     take: AnnotationReader,
     action: RoutingAction,
-    namespace: str,
+    meta: ObjectMeta,
     host: str,
     cluster: IngressClusterView,
 ) -> RoutingAction:
@@ -164,8 +182,8 @@ def _apply_access_control(
         requests_per_s=take.parse_strictly("limit-rps", _parse_integer, 0),
         requests_per_min=take.parse_strictly("limit-rpm", _parse_integer, 0),
         requests_at_once=take.parse_strictly("limit-connections", _parse_integer, 0),
-        auth=parse_basic_auth(take, namespace, cluster),
-        forward=parse_forward_auth(take, namespace, host, cluster),
+        auth=parse_basic_auth(take, meta.namespace, cluster),
+        forward=parse_forward_auth(take, meta, host, cluster),
         satisfy_any=take("satisfy", choice_parser("all", "any"), "all") == "any",
     )
 

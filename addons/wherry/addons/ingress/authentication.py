@@ -4,11 +4,23 @@ import re
 from typing import Final
 from urllib.parse import parse_qs, urlsplit
 
-from wherry.addons.ingress import input_validation, nginx_variables, secret_parsing
+from msgspec.structs import replace
+
+from wherry.addons.ingress import external_hosts, input_validation, nginx_variables, secret_parsing
 from wherry.addons.ingress.annotation_reader import AnnotationReader, choice_parser
 from wherry.addons.ingress.cluster_view import IngressClusterView
-from wherry.addons.ingress.routing_table import HTTP, HTTPS, BasicAuth, ForwardAuth, RoutingAction
+from wherry.addons.ingress.routing_table import (
+    HTTP,
+    HTTPS,
+    BackendTls,
+    BasicAuth,
+    ForwardAuth,
+    RoutingAction,
+)
+from wherry.api.objects import ObjectMeta
 
+CA_SECRET: Final = "wherry.io/auth-ca-secret"  # noqa: S105
+"""Names a Secret whose `ca.crt` verifies the server of `auth-url`, in place of the image's CAs."""
 _HEADERS: Final = {
     "x-original-url": "${scheme}://${http_host}${request_uri}",
     "x-original-uri": "${request_uri}",
@@ -41,7 +53,7 @@ def parse_basic_auth(
 
 
 def parse_forward_auth(
-    take: AnnotationReader, namespace: str, host: str, cluster: IngressClusterView
+    take: AnnotationReader, meta: ObjectMeta, host: str, cluster: IngressClusterView
 ) -> ForwardAuth | None:
     """Parse `auth-url` and its related annotations for `host`; None if it is not set.
 
@@ -50,7 +62,9 @@ def parse_forward_auth(
     """
 
     def resolve_auth_url(text: str) -> tuple[str, str, RoutingAction]:
-        return _resolve_auth_server(input_validation.validate_url(text), namespace, host, cluster)
+        url = input_validation.validate_url(text)
+        authority, path, to = _resolve_auth_server(url, meta.namespace, host, cluster)
+        return authority, path, replace(to, verify=_verification(to, meta, cluster))
 
     server = take.parse_strictly("auth-url", resolve_auth_url, None, needed=True)
     if server is None:
@@ -94,6 +108,26 @@ def _resolve_auth_server(
     port = parts.port or (HTTPS if tls else HTTP)
     to = cluster.resolve_host_backend(namespace, name, port).apply_to_action(RoutingAction(tls=tls))
     return authority, found[3] if found[3][:1] in ("/", "$") else f"/{found[3]}", to
+
+
+def _verification(
+    server: RoutingAction, meta: ObjectMeta, cluster: IngressClusterView
+) -> BackendTls | None:
+    """Return how an auth server's certificate is verified; None for a Service without `CA_SECRET`.
+
+    Whoever could pose as a server outside the cluster would get the cookies, and decide the logins.
+    """
+    secret = meta.annotations.get(CA_SECRET, "").strip()
+    if not server.tls or not (server.outside or secret):
+        return None
+    name = server.outside[0] if server.outside else server.server_name
+    if external_hosts.is_ip_address(name):
+        raise ValueError("https needs a host name, by which the server's certificate is verified")
+    if not secret:
+        return BackendTls(name, "")
+    return BackendTls(
+        name, cluster.read_secret(meta.namespace, secret, secret_parsing.parse_ca_secret)
+    )
 
 
 def _parse_auth_snippet(text: str) -> dict[str, str]:

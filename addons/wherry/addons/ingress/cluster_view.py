@@ -1,6 +1,7 @@
 """The ingress controller's cached objects, and how it resolves Services and Secrets. Pure."""
 
 import dataclasses
+import math
 import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
@@ -9,7 +10,9 @@ from typing import Final, TypeVar, cast
 
 from msgspec.structs import replace
 
-from wherry.addons.ingress import external_hosts
+from wherry.addons.ingress import external_hosts, input_validation
+from wherry.addons.ingress.foreign_annotations import PREFIX
+from wherry.addons.ingress.protection import keys
 from wherry.addons.ingress.routing_table import Endpoint, RoutingAction
 from wherry.addons.ingress.views import (
     CaConfigMap,
@@ -29,6 +32,7 @@ NAME: Final = "wherry-ingress"
 """The name of the ingress controller's Service, ConfigMap and DaemonSet."""
 _MAX_ALIASES: Final = 3
 """The longest chain of ExternalName Services that is followed; they may form a loop."""
+_SOURCE_RANGES: Final = "service.beta.kubernetes.io/load-balancer-source-ranges"
 T = TypeVar("T")
 ObjectT = TypeVar("ObjectT", bound=Object)
 
@@ -43,6 +47,7 @@ class ResolvedBackend:
 
     The fields are named as in `RoutingAction`; `http2` follows from the port's `appProtocol`.
     `via` has key and port name of the Service, and of each that it is an alias of.
+    `why_closed` names an annotation of one of them that asks for a protection.
     """
 
     endpoints: tuple[Endpoint, ...] = ()
@@ -51,6 +56,7 @@ class ResolvedBackend:
     server_name: str = ""
     via: tuple[tuple[str, str], ...] = ()
     app_protocol: str = ""
+    why_closed: str = ""
 
     def apply_to_action(self, action: RoutingAction) -> RoutingAction:
         """Return a copy of the routing `action` that sends its requests to this backend."""
@@ -68,7 +74,8 @@ class ResolvedBackend:
 class IngressClusterView:
     """The ingress controller's cached objects, each kind keyed by `namespace/name`.
 
-    `slices_of` returns the EndpointSlices for the key of a Service.
+    `slices_of` returns the EndpointSlices for the key of a Service. `now` is in seconds since the
+    epoch; by default, every wait is over.
     """
 
     settings: IngressConfigMap
@@ -87,6 +94,7 @@ class IngressClusterView:
     security_policies: Mapping[str, Policy] = field(default_factory=dict)
     config_maps: Mapping[str, CaConfigMap] = field(default_factory=dict)
     address_record: IngressConfigMap = field(default_factory=IngressConfigMap)
+    now: float = math.inf
     _parsed: dict[object, object] = field(default_factory=dict, init=False)
     """The results and errors of `read_secret`: thousands of objects may name one large Secret."""
 
@@ -94,6 +102,18 @@ class IngressClusterView:
     def own_service(self) -> Service:
         """Return the ingress controller's own Service; an empty one if it is missing."""
         return self.services.get(f"{NAMESPACE}/{NAME}") or Service()
+
+    @property
+    def why_all_closed(self) -> str:
+        """Return which key of the controller's ConfigMap asks for a protection; "" if none does."""
+        meta = self.settings.metadata
+        ignored = input_validation.split_list(meta.annotations.get(keys.IGNORE, ""))
+        asking = [
+            key
+            for key, value in sorted(self.settings.data.items())
+            if key not in ignored and keys.asks_for_protection(PREFIX + key, value)
+        ]
+        return keys.describe_unsupported(asking, f"ConfigMap {NAMESPACE}/{NAME}") if asking else ""
 
     def is_fenced(self, namespace: str) -> bool:
         found = self.namespaces.get(namespace)
@@ -111,10 +131,15 @@ class IngressClusterView:
         service = self.services.get(key)
         if service is None:
             raise MissingReferenceError(f"Service {key!r} not found")
+        why_closed = keys.why_closed_by(
+            f"Service {key}", without_balancer_keys(service.metadata.annotations)
+        )
         if service.spec.type == "ExternalName":
             found = self._resolve_external_name(service, port, aliases)
             named = next((p.name for p in service.spec.ports if port in (p.port, p.name)), "")
-            return dataclasses.replace(found, via=((key, named), *found.via))
+            return dataclasses.replace(
+                found, via=((key, named), *found.via), why_closed=why_closed or found.why_closed
+            )
         for each in service.spec.ports:
             if port in (each.port, each.name) and each.protocol == "TCP":
                 endpoints = _usable_endpoints(self.slices_of(key), each.name)
@@ -123,6 +148,7 @@ class IngressClusterView:
                     each.app_protocol == "kubernetes.io/h2c",
                     via=((key, each.name),),
                     app_protocol=each.app_protocol or "",
+                    why_closed=why_closed,
                 )
         raise MissingReferenceError(f"Service {key!r} has no TCP port {port!r}")
 
@@ -213,6 +239,11 @@ class IngressClusterView:
             and any(to.is_a(target) and to.name in ("", ref.name) for to in grant.spec.to)
             for grant in self.grants.values()
         )
+
+
+def without_balancer_keys(annotations: Mapping[str, str]) -> dict[str, str]:
+    """Drop a Service's source ranges, which the proxy enforces at that Service's own address."""
+    return {key: value for key, value in annotations.items() if key != _SOURCE_RANGES}
 
 
 def oldest_first(objects: Iterable[ObjectT]) -> list[ObjectT]:

@@ -192,7 +192,7 @@ class Controller:
         del key
         if not await self._has_all_objects():
             return Result(again_s=_PAUSE_S)
-        cluster = self._cluster_snapshot()
+        cluster = self._cluster_snapshot(env.now)
         planned = build_routing_plan(cluster, self._translations)
         delivery = await self._deliver(planned.table, cluster.secrets)
         if self._elector is None or self._elector.leading:
@@ -200,7 +200,8 @@ class Controller:
                 ServedPlan(planned, delivery.refused, env.now)
             ):
                 self._writing.queue.add(each)
-        return Result(delivery.writes, delivery.again_s, pause_s=_PAUSE_S)
+        waits_s = filter(None, (delivery.again_s, planned.placement.holders.again_s))
+        return Result(delivery.writes, min(waits_s, default=None), pause_s=_PAUSE_S)
 
     async def _has_all_objects(self) -> bool:
         """Tell whether no cache lacks objects; raise `ForbiddenError` if that cannot be known.
@@ -223,7 +224,7 @@ class Controller:
                 continue  # its definition is not established, so it has no objects
         return optional == list(self._optional.informers.values())
 
-    def _cluster_snapshot(self) -> IngressClusterView:
+    def _cluster_snapshot(self, now: float) -> IngressClusterView:
         caches = self._caches
         return IngressClusterView(
             settings=self._settings.get(f"{NAMESPACE}/{NAME}") or views.IngressConfigMap(),
@@ -242,4 +243,5 @@ class Controller:
             security_policies=self._optional.objects(views.SECURITY_POLICY),
             config_maps=self._config_maps.items,
             address_record=self._record.get(RECORD_KEY) or views.IngressConfigMap(),
+            now=now,
         )

@@ -1,16 +1,15 @@
 """Translates Ingresses into the rules and certificates of the routing table. Pure.
 
 A path whose Service is missing, or whose Ingress asks for a protection that cannot be given,
-answers
-503. If it were left out, a rule with a shorter path would serve its requests, without the
-     protection.
+answers 503. If it were left out, a rule with a shorter path would serve its requests, without the
+protection.
 """
 
 import dataclasses
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -23,9 +22,9 @@ from wherry.addons.ingress.cluster_view import (
     oldest_first,
 )
 from wherry.addons.ingress.foreign_annotations import PREFIX
-from wherry.addons.ingress.gateways.ingress_classes import ClassState, class_name, place_classes
-from wherry.addons.ingress.gateways.own_address import OwnAddresses
+from wherry.addons.ingress.gateways.ingress_classes import ClassState, class_name
 from wherry.addons.ingress.namespace_budget import MAX_NAMESPACE_RULES, NamespaceBudget
+from wherry.addons.ingress.protection.restriction import restriction_of
 from wherry.addons.ingress.reuse import ReuseCache
 from wherry.addons.ingress.routing_table import (
     ACME_PATH,
@@ -42,10 +41,14 @@ from wherry.addons.ingress.routing_table import (
     pattern_covers_host,
     validate_route_path,
 )
-from wherry.addons.ingress.views import Ingress, IngressBackend
+from wherry.addons.ingress.views import Ingress, IngressBackend, IngressPath
 
 _AUTH_URL: Final = f"{PREFIX}auth-url"
 _CLOSED: Final = RoutingAction(status=503)
+_UNPROTECTED_CANARY: Final = (
+    "a canary has the address lists, logins and limits of its primary Ingress, and this one asks "
+    "for others; it gets no requests until the primary has them too"
+)
 _MAX_BYTES: Final = 8 << 20
 """The size limit of one Ingress' entries in the table; each path repeats the annotations and its
 endpoints."""
@@ -78,22 +81,25 @@ class TranslatedIngress:
         return f"Ingress/{self.ingress.metadata.key}"
 
 
+class _ClassTerms(NamedTuple):
+    """What the Ingresses of a class get from it."""
+
+    ports: Mapping[int, int]
+    why_closed: str
+
+
 def translate_ingresses(
-    cluster: IngressClusterView,
-    cache: ReuseCache | None = None,
-    classes: Mapping[str, ClassState] | None = None,
+    cluster: IngressClusterView, classes: Mapping[str, ClassState], cache: ReuseCache
 ) -> list[TranslatedIngress]:
     """Translate the Ingresses of this controller's IngressClasses, in order of precedence."""
-    classes = classes or place_classes(cluster.ingress_classes, OwnAddresses(cluster))
-    ports = {name: each.ports for name, each in classes.items()}
-    ours = [each for each in oldest_first(cluster.ingresses.values()) if class_name(each) in ports]
-    cache = cache or ReuseCache()
+    terms = {name: _ClassTerms(each.ports, each.why_closed) for name, each in classes.items()}
+    ours = [each for each in oldest_first(cluster.ingresses.values()) if class_name(each) in terms]
     translated = {
         # A copy, since the steps that compare namespaces change it.
         each.ingress.metadata.key: dataclasses.replace(each, warnings=list(each.warnings))
         for namespace, own in by_namespace(ours).items()
         for each in cache.translate(
-            ("Ingress", namespace), (own, ports), cluster, partial(_translate_namespace, own, ports)
+            ("Ingress", namespace), (own, terms), cluster, partial(_translate_namespace, own, terms)
         )
     }
     found = sorted((translated[each.metadata.key] for each in ours), key=_precedence_key)
@@ -108,12 +114,12 @@ def _precedence_key(each: TranslatedIngress) -> tuple[bool, bool]:
 
 def _translate_namespace(
     ingresses: Sequence[Ingress],
-    ports: Mapping[str, Mapping[int, int]],
+    terms: Mapping[str, _ClassTerms],
     cluster: IngressClusterView,
 ) -> list[TranslatedIngress]:
     budget = NamespaceBudget()
     found = [
-        _translate_ingress(each, ports[class_name(each)], cluster, budget) for each in ingresses
+        _translate_ingress(each, terms[class_name(each)], cluster, budget) for each in ingresses
     ]
     main = sorted((each for each in found if each.canary is None), key=_precedence_key)
     _close_hosts_of_oversized(main)
@@ -140,20 +146,20 @@ def _over_budget_text(budget: NamespaceBudget) -> str:
 
 
 def _translate_ingress(
-    ingress: Ingress, ports: Mapping[int, int], cluster: IngressClusterView, budget: NamespaceBudget
+    ingress: Ingress, terms: _ClassTerms, cluster: IngressClusterView, budget: NamespaceBudget
 ) -> TranslatedIngress:
-    result = TranslatedIngress(ingress, ports)
+    result = TranslatedIngress(ingress, terms.ports)
     size = 0
     options: dict[str, AnnotationOptions] = {}
     secured = set(_add_certificates(result, cluster, budget))
-    for place, kind, backend in _ingress_paths(ingress):
+    for place, path in _ingress_paths(ingress):
         # Only `auth-url` can differ by host.
         host = place.host if "$" in ingress.metadata.annotations.get(_AUTH_URL, "") else ""
         if host not in options:
-            options[host] = parse_options(ingress.metadata, host, cluster)
+            options[host] = parse_options(ingress.metadata, host, cluster, terms.why_closed)
             result.warnings += options[host].warnings
             result.canary = options[host].canary
-        rules = list(_rules_for_path(result, options[host], place, kind, backend, secured, cluster))
+        rules = list(_rules_for_path(result, options[host], place, path, secured, cluster))
         result.rules += rules
         size += 0 if budget.exceeded else budget.charge_rules(rules)
         if len(result.rules) > MAX_RULES or size > _MAX_BYTES:
@@ -230,21 +236,20 @@ def _add_certificates(
     return secured
 
 
-def _ingress_paths(ingress: Ingress) -> Iterator[tuple[RequestMatch, str, IngressBackend]]:
-    """Yield (match of host and raw path, `pathType`, backend) for each path of an Ingress.
+def _ingress_paths(ingress: Ingress) -> Iterator[tuple[RequestMatch, IngressPath]]:
+    """Yield each path of an Ingress, with a match of its host and its raw text.
 
     `defaultBackend` comes last, as a fallback match for each host.
     """
     for rule in ingress.spec.rules:
         for each in rule.http.paths:
             place = RequestMatch(host=rule.host, one_label=True, path=each.path or "/")
-            yield place, each.path_type, each.backend
+            yield place, each
     if ingress.spec.default_backend is not None:
         for host in dict.fromkeys([*(rule.host for rule in ingress.spec.rules), ""]):
             yield (
                 RequestMatch(host=host, one_label=True, fallback=True),
-                "",
-                ingress.spec.default_backend,
+                IngressPath(backend=ingress.spec.default_backend),
             )
 
 
@@ -252,8 +257,7 @@ def _rules_for_path(
     result: TranslatedIngress,
     options: AnnotationOptions,
     place: RequestMatch,
-    kind: str,
-    backend: IngressBackend,
+    path: IngressPath,
     secured: set[str],
     cluster: IngressClusterView,
 ) -> Iterator[Rule]:
@@ -265,7 +269,7 @@ def _rules_for_path(
         result.warnings.append(("InvalidRule", str(error)))
         return
     try:
-        match = place if place.fallback else _path_match(place, kind, options)
+        match = place if place.fallback else _path_match(place, path.path_type, options)
     except ValueError as error:
         result.warnings.append(("InvalidRule", str(error)))
         if not action.restricts_access:
@@ -282,7 +286,7 @@ def _rules_for_path(
         rewrite = replace(action.rewrite, pattern=whole if match.fallback else path_pattern(match))
         action = replace(action, rewrite=rewrite if rewrite.pattern else None)
     try:
-        action = _route_to_backend(action, backend, result.ingress.metadata.namespace, cluster)
+        action = _route_to_backend(action, path.backend, result, cluster)
     except ValueError as error:
         result.warn("InvalidBackend", error)
     if options.app_root and not match.fallback:
@@ -291,8 +295,14 @@ def _rules_for_path(
         routes.append((root, RoutingAction(https_only=action.https_only, redirect=to_root)))
     ports = (HTTP,) if options.foreign.http_only and not action.https_only else (HTTP, HTTPS)
     yield from (
-        Rule(result.owner_name, result.ports[port], *each)
-        for each in (*routes, (match, action))
+        Rule(
+            result.owner_name,
+            result.ports[port],
+            own_match,
+            own_action,
+            path.is_text_prefix and own_match.path_type == "prefix",
+        )
+        for own_match, own_action in (*routes, (match, action))
         for port in ports
         if port in result.ports
     )
@@ -319,16 +329,22 @@ def _is_tls_host(host: str, secured: set[str]) -> bool:
 
 
 def _route_to_backend(
-    action: RoutingAction, given: IngressBackend, namespace: str, cluster: IngressClusterView
+    action: RoutingAction,
+    given: IngressBackend,
+    result: TranslatedIngress,
+    cluster: IngressClusterView,
 ) -> RoutingAction:
     if action.redirect or action.status:
         return action
     if given.service is None:
         raise ValueError("only Services are supported as backends")
     port = given.service.port
-    return cluster.resolve_backend(
-        namespace, given.service.name, port.name or port.number
-    ).apply_to_action(action)
+    namespace = result.ingress.metadata.namespace
+    backend = cluster.resolve_backend(namespace, given.service.name, port.name or port.number)
+    if backend.why_closed:
+        result.warnings.append(("InvalidAnnotation", backend.why_closed))
+        return _CLOSED
+    return backend.apply_to_action(action)
 
 
 def _warn_of_conflicts(found: Sequence[TranslatedIngress]) -> None:
@@ -356,6 +372,9 @@ def _canary_rules(
             result.warnings.append(
                 ("InvalidRule", f"{where!r} has no primary Ingress for this canary")
             )
+        elif not restriction_of(original.action).includes(restriction_of(rule.action)):
+            if not rule.action.status:  # otherwise it has been told why
+                result.warnings.append(("InvalidAnnotation", _UNPROTECTED_CANARY))
         elif rule.action.service or rule.action.outside:
             own = rule.action
             action = replace(

@@ -26,6 +26,7 @@ LONGEST_MS: Final = 2_000_000_000
 ACME_PATH: Final = "/.well-known/acme-challenge"
 """An authority fetches `ACME_PATH/TOKEN` without credentials; RFC 8555, section 8.3."""
 PathType = Literal["exact", "prefix", "regex", "regex-prefix"]
+Spelling = Literal["", "folded", "folded-text", "lenient", "ambiguous"]
 Endpoint = tuple[str, int]
 
 
@@ -73,6 +74,9 @@ class RequestMatch(Struct, frozen=True, kw_only=True):
         fallback: The rule is a default backend, and comes after the others of its host.
         closes_host: The rule stands for protected paths that are left out, and comes first.
         any_service: The path names only a gRPC method, and comes after those that name a service.
+        spelling: Marks a guard of `protection/path_spellings.py`. `folded` compares folded paths,
+            and `folded-text` their start. `lenient` needs a `;` or a backslash in the path, and
+            `ambiguous` a path whose segments depend on the reader.
     """
 
     host: str = ""
@@ -89,6 +93,7 @@ class RequestMatch(Struct, frozen=True, kw_only=True):
     fallback: bool = False
     closes_host: bool = False
     any_service: bool = False
+    spelling: Spelling = ""
 
 
 class UrlRewrite(Struct, frozen=True):
@@ -263,12 +268,14 @@ class Rule(Struct, frozen=True, tag=True):
     """A routing rule: requests on `port` that fit `match` get `action`.
 
     `owner` names the object that the rule comes from, such as `Ingress/shop/web`.
+    `is_text_prefix` says that the author of `/admin` may also have meant `/admin.php`.
     """
 
     owner: str
     port: int
     match: RequestMatch
     action: RoutingAction
+    is_text_prefix: bool = False
 
 
 class TrustedProxies(Struct, frozen=True, tag=True):

@@ -7,10 +7,18 @@ from dataclasses import dataclass, field
 from wherry.addons.ingress import host_ownership, input_validation
 from wherry.addons.ingress.challenge import challenge_rules
 from wherry.addons.ingress.cluster_view import IngressClusterView
-from wherry.addons.ingress.gateways.ingress_classes import ClassState, place_classes
+from wherry.addons.ingress.gateways.ingress_classes import ClassState, translate_classes
 from wherry.addons.ingress.gateways.own_address import OwnAddresses
-from wherry.addons.ingress.gateways.translation import GatewayState, translate_gateways
+from wherry.addons.ingress.gateways.placement import Placement, place_all
+from wherry.addons.ingress.gateways.translation import (
+    GatewayState,
+    find_gateways,
+    translate_gateways,
+)
 from wherry.addons.ingress.ingress import TranslatedIngress, translate_ingresses
+from wherry.addons.ingress.protection.guests import refuse_guests
+from wherry.addons.ingress.protection.path_spellings import sort_with_guards
+from wherry.addons.ingress.protection.unserved import UnservedPath, close_unserved_paths
 from wherry.addons.ingress.reuse import ReuseCache
 from wherry.addons.ingress.routes.attachment import RouteState, translate_routes
 from wherry.addons.ingress.routes.backend_tls import PolicyState, translate_tls_policies
@@ -23,7 +31,6 @@ from wherry.addons.ingress.routing_table import (
     Table,
     TrustedProxies,
     host_specificity,
-    sort_by_precedence,
 )
 from wherry.addons.ingress.views import CONTROLLER, ControllerClass, Ingress, IngressConfigMap
 from wherry.api.objects import Service
@@ -34,7 +41,7 @@ class RoutingPlan:
     """The ingress routing table, and the translated objects from which statuses are written.
 
     `classless` are Ingresses whose class does not exist: no other controller will correct their
-    status.
+    status. `unserved` are the protected paths of such objects that answer 503.
     """
 
     table: Table
@@ -49,6 +56,8 @@ class RoutingPlan:
     ingress_classes: Mapping[str, ClassState]
     addresses: OwnAddresses = field(compare=False)
     policies: Sequence[PolicyState]
+    placement: Placement
+    unserved: Sequence[UnservedPath]
 
 
 def build_routing_plan(cluster: IngressClusterView, cache: ReuseCache | None = None) -> RoutingPlan:
@@ -60,13 +69,18 @@ def build_routing_plan(cluster: IngressClusterView, cache: ReuseCache | None = N
     cache = cache or ReuseCache()
     cache.begin_pass()
     addresses = OwnAddresses(cluster)
-    ingress_classes = place_classes(cluster.ingress_classes, addresses)
-    ingresses = translate_ingresses(cluster, cache, ingress_classes)
-    gateways = translate_gateways(cluster, addresses)
+    gateways = find_gateways(cluster, addresses)
+    refused = {key for key, state in gateways.items() if state.unaccepted}
+    placement = place_all(cluster, addresses, refused)
+    addresses.holders = placement.holders.names
+    ingress_classes = translate_classes(cluster, placement.classes, addresses)
+    ingresses = translate_ingresses(cluster, ingress_classes, cache)
+    translate_gateways(gateways, placement, cluster, addresses)
     policies, demands = translate_tls_policies(cluster)
     routes = translate_routes(cluster, gateways, demands, cache)
     hosts = host_ownership.HostOwners(cluster, ingresses, routes)
     host_ownership.enforce_namespace_fences(hosts, ingresses, gateways.values(), routes)
+    refuse_guests(hosts, ingresses, routes)
     host_ownership.limit_password_hashing([*ingresses, *routes])
     certificates = host_ownership.certificates_by_precedence(hosts, ingresses, gateways.values())
     listeners = [
@@ -75,6 +89,7 @@ def build_routing_plan(cluster: IngressClusterView, cache: ReuseCache | None = N
     rules = [rule for each in ingresses for rule in each.rules]
     rules += [rule for each in routes for rule in each.rules]
     host_ownership.warn_host_owners(hosts, ingresses, rules, certificates)
+    unserved = close_unserved_paths(cluster, rules)
     proxies, invalid_settings = _parse_settings(cluster.settings)
     separate = list(filter(addresses.is_separate, addresses.desired.values()))
     challenged = [
@@ -93,7 +108,7 @@ def build_routing_plan(cluster: IngressClusterView, cache: ReuseCache | None = N
         *_listener_hosts(gateways.values()),
         *certificates,
         *challenge_rules(cluster, challenged),
-        *sort_by_precedence(rules),
+        *sort_with_guards([*rules, *unserved]),
     ]
     return RoutingPlan(
         table=tuple(dict.fromkeys(entries)),
@@ -114,6 +129,8 @@ def build_routing_plan(cluster: IngressClusterView, cache: ReuseCache | None = N
         ingress_classes=ingress_classes,
         addresses=addresses,
         policies=policies,
+        placement=placement,
+        unserved=list(unserved.values()),
     )
 
 

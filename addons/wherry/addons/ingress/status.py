@@ -79,6 +79,9 @@ class ServedPlan:
                 warning(GATEWAY, state.gateway.metadata, *e) for e in self._gateway_warnings(state)
             )
         yield from self._ingress_class_warnings()
+        for kind, meta, why in {(e.kind, e.meta.key): e[:3] for e in self.plan.unserved}.values():
+            text = f"{why}; its paths answer 503, or an open route would serve them"
+            yield warning(kind, meta, "Closed", text)
 
     def _gateway_warnings(self, state: GatewayState) -> Iterator[tuple[str, str]]:
         meta = state.gateway.metadata
@@ -88,7 +91,9 @@ class ServedPlan:
             yield problem.reason, problem.message
         if exposure := self._exposures.get(meta.key):
             yield sharing.AT_SHARED_WITH_OTHERS, f"{exposure}; {sharing.HOW_TO_PART}"
-        if any(key.startswith(PREFIX) for key in meta.annotations):
+        if state.why_closed:
+            yield "InvalidAnnotation", f"{state.why_closed}; until then its routes answer 503"
+        elif any(key.startswith(PREFIX) for key in meta.annotations):
             yield "IgnoredAnnotation", f"{PREFIX}* has no effect on a Gateway; annotate its routes"
 
     @cached_property
@@ -114,7 +119,7 @@ class ServedPlan:
                 warning(INGRESS_CLASS, meta, sharing.AT_SHARED_WITH_OTHERS, text)
                 for meta in sharers
             )
-        for state in plan.ingress_classes.values():
+        for name, state in plan.ingress_classes.items():
             if state.invalid:
                 yield warning(
                     INGRESS_CLASS,
@@ -127,7 +132,17 @@ class ServedPlan:
             ):  # a load balancer has decided
                 problem = self._address_problem(state.address)
                 if problem and problem.reason != "Pending":
-                    yield warning(INGRESS_CLASS, state.meta, problem.reason, problem.message)
+                    text = (
+                        f"IngressClass {state.meta.name} needs its own address, because "
+                        f"{state.why_own}: {problem.message}"
+                    )
+                    yield warning(INGRESS_CLASS, state.meta, problem.reason, text)
+                    # The owner of an Ingress may not be allowed to read that Event.
+                    yield from (
+                        warning(INGRESS, each.ingress.metadata, problem.reason, text)
+                        for each in plan.ingresses
+                        if class_name(each.ingress) == name
+                    )
 
     def _service_of(self, address: OwnAddress | None) -> Service:
         """Return the Service of an own address, or the shared Service if `address` is None.
@@ -221,7 +236,7 @@ class ServedPlan:
 
     def _ingress_status_patches(self) -> Iterator[Patch]:
         by_class = {
-            name: _ingress_addresses(self._service_of(each.address))
+            name: _ingress_addresses(self._service_of(each.address)) if each.ports else []
             for name, each in self.plan.ingress_classes.items()
         }
         for ingress in (each.ingress for each in self.plan.ingresses):
@@ -255,7 +270,7 @@ class ServedPlan:
         unprogrammed = (
             self._address_problem(state.address)
             if serving
-            else ConditionProblem("Invalid", (state.unaccepted or invalid).message)
+            else _unprogrammed_by(state.unaccepted or invalid)
         )
         verdicts = {
             "Accepted": unaccepted,
@@ -303,7 +318,7 @@ class ServedPlan:
             "Accepted": unaccepted,
             "Conflicted": unaccepted if conflict else None,
             "ResolvedRefs": state.unresolved or rejected,
-            "Programmed": ConditionProblem("Invalid", cause.message) if cause else None,
+            "Programmed": _unprogrammed_by(cause) if cause else None,
         }
 
     def _port_problem(self, port: Port, service: Service) -> ConditionProblem | None:
@@ -373,6 +388,10 @@ class ServedPlan:
                 "lastTransitionTime": transition_time(found.get(kind), status, self.now),
             }
         return list(found.values())
+
+
+def _unprogrammed_by(cause: ConditionProblem) -> ConditionProblem:
+    return ConditionProblem("Pending" if cause.reason == "Pending" else "Invalid", cause.message)
 
 
 def _ingress_addresses(service: Service) -> list[Json]:

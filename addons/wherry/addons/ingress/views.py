@@ -67,6 +67,11 @@ class IngressPath(View, frozen=True, kw_only=True):
     path_type: str = ""
     backend: IngressBackend = IngressBackend()
 
+    @property
+    def is_text_prefix(self) -> bool:
+        """Tell whether ingress-nginx and Traefik would match `/admin.php` with this `/admin`."""
+        return self.path_type == "ImplementationSpecific" and self.path[-1:] not in ("", "/")
+
 
 class IngressPaths(View, frozen=True, kw_only=True):
     """The `http` field of an Ingress rule."""
@@ -108,6 +113,7 @@ class ControllerClassSpec(View, frozen=True, kw_only=True):
 
     controller: str = ""
     controller_name: str = ""
+    parameters: Any = None
     parameters_ref: Any = None
 
 

@@ -18,6 +18,11 @@ OWNER_ANNOTATION: Final = "wherry.io/address-of"
 """Marks a Service that must not get the nodes' addresses; the value is as
 `Gateway/home/internal`.
 """
+HOLDERS_ANNOTATION: Final = "wherry.io/shared-address-of"
+"""On the ConfigMap: who has the shared address unasked, as `Gateway/home/external`; "" is nobody.
+
+It is no key of the data, because 0.6.0 takes each of those for the name of a Service.
+"""
 _MAX_LIFETIMES: Final = 8
 
 
@@ -60,3 +65,9 @@ def parse_records(data: Mapping[str, str]) -> dict[str, AddressRecord]:
         with suppress(msgspec.DecodeError):
             found[name] = msgspec.json.decode(text, type=AddressRecord)
     return found
+
+
+def parse_holders(annotations: Mapping[str, str]) -> list[str] | None:
+    """Return the names in the ConfigMap's `HOLDERS_ANNOTATION`; None if nothing is decided yet."""
+    text = annotations.get(HOLDERS_ANNOTATION)
+    return None if text is None else [name for name in text.split() if "/" in name]

@@ -148,7 +148,7 @@ async def test_only_the_http01_challenge_path_bypasses_ingress_access_rules(stag
     await rig.put(
         "Gateway",
         "gate",
-        metadata={"annotations": {ISSUER_ANNOTATION: "ca"}},
+        metadata={"annotations": {ISSUER_ANNOTATION: "ca", "wherry.io/address": "shared"}},
         spec={"gatewayClassName": "wherry", "listeners": [listener]},
     )
     async with stage.controller():

@@ -246,9 +246,7 @@ def test_deleted_gateway_is_cleaned_up_and_third_party_objects_are_kept():
             await rig.put("CustomResourceDefinition", crd, metadata=upstreams, spec={})
             await rig.put("Service", service, spec={"ports": [{"port": 80}]})
             listeners = [{"name": "a", "port": 8080, "protocol": "HTTP"}]
-            await rig.put(
-                "Gateway", "g", spec={"gatewayClassName": "wherry", "listeners": listeners}
-            )
+            await rig.gateway("g", *listeners)
             others = {"parents": [{"parentRef": {"name": "x"}, "controllerName": "example.org/x"}]}
             await rig.put("HTTPRoute", "r", spec={"parentRefs": [{"name": "g"}]}, status=others)
             async with rig.running():

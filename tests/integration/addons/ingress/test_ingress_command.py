@@ -69,7 +69,8 @@ def test_ingress_flag_enables_routing_end_to_end(cluster, tmp_path, capfd):
         return found if status == 200 else {}
 
     def create(kind, spec):
-        body = {"apiVersion": kind.api_version, "kind": kind.kind, "metadata": {"name": "a"}}
+        meta = {"name": "a", "annotations": {"wherry.io/address": "shared"}}
+        body = {"apiVersion": kind.api_version, "kind": kind.kind, "metadata": meta}
         return cluster.ask(kind.path("default"), method="POST", body=body | {"spec": spec})[0]
 
     (port,) = claim(1)

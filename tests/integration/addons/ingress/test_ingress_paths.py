@@ -14,8 +14,10 @@ from urllib.parse import unquote
 import pytest
 
 from support.network.ingress_rig import ingress_rig
+from support.network.path_readings import READINGS, generated_targets, is_below
 from support.search import sized
 from support.waiting import eventually
+from wherry.addons.ingress.foreign_annotations import PREFIX
 from wherry.addons.ingress.haproxy.archive import pack_config_archive
 from wherry.addons.ingress.routing_table import (
     STANDARD_PORTS,
@@ -28,30 +30,11 @@ from wherry.addons.ingress.routing_table import (
 from wherry.process.files import atomic_write
 
 pytestmark = pytest.mark.needs("haproxy", "node")
-SEPARATORS = ["/"] * 6 + ["//", "\\", "/\\", "%2f", "%2F", "%5c", "%5C", "%252f", ""]
-SEGMENTS = ["share", "admin"] * 4 + [".."] * 3
-SEGMENTS += [".", "%2e", "%2E%2e", ".%2e", "%252e%252e", "..;", "x", "%61dmin", "sh%61re", "@x"]
-SEGMENTS += ["?", "#", "%3f", "%23", "%09", ".%09.", ".\t.", "%20", "..%20", "%", "%%32e", "é"]
 READ_AS_NODE = """
 const targets = JSON.parse(require("fs").readFileSync(0));
 const read = (target) => { try { return new URL(target, "http://h").pathname } catch { return "" } };
 console.log(JSON.stringify(targets.map(read)));
 """  # noqa: E501
-
-
-def generated_targets(count):
-    rng = Random(1)
-    targets = set()
-    while len(targets) < count:
-        parts = [rng.choice(["/share", "/admin", "/x", "//share", "/\\share", "/", "/%73hare"])]
-        for _ in range(rng.randint(1, 4)):
-            parts += [rng.choice(SEPARATORS), rng.choice(SEGMENTS)]
-        targets.add("".join(parts))
-    return sorted(targets)
-
-
-def is_below(path, prefix):
-    return f"{path}/".startswith(f"{prefix}/")
 
 
 def test_node_never_reads_a_protected_path_that_the_rule_took_for_open():
@@ -84,6 +67,92 @@ def test_node_never_reads_a_protected_path_that_the_rule_took_for_open():
     only_share_is_open, only_admin_is_closed = map(read_as_node, asyncio.run(main()))
     assert [each for each in only_share_is_open.items() if not is_below(each[1], "/share")] == []
     assert [each for each in only_admin_is_closed.items() if is_below(each[1], "/admin")] == []
+
+
+LISTED = {"allowlist-source-range": "192.0.2.0/24"}
+
+
+def is_admin(path):
+    return is_below(path, "/admin")
+
+
+PROTECTED_SITES = {
+    # host: its rules as (annotations, path, pathType), and the paths that the backend must not read
+    "prefix": ([({}, "/", "Prefix"), (LISTED, "/admin", "Prefix")], is_admin),
+    "exact": ([({}, "/", "Prefix"), (LISTED, "/admin", "Exact")], lambda path: path == "/admin"),
+    "text": (
+        [({}, "/", "Prefix"), (LISTED, "/admin", "ImplementationSpecific")],
+        lambda path: path.startswith("/admin"),
+    ),
+    "deep": (
+        [({}, "/", "Prefix"), (LISTED, "/share/admin", "Prefix")],
+        lambda path: is_below(path, "/share/admin"),
+    ),
+    "regex": (
+        [({}, "/", "Prefix"), (LISTED | {"use-regex": "true"}, "/admin(/|$)", "Prefix")],
+        is_admin,
+    ),
+    "inside": (
+        [(LISTED, "/", "Prefix"), ({}, "/share", "Prefix")],
+        lambda path: not is_below(path, "/share"),
+    ),
+    "styles": (
+        [(LISTED, "/", "Prefix"), ({"use-regex": "true"}, r"/.*\.css$", "Prefix")],
+        lambda path: not path.lower().endswith(".css"),
+    ),
+    # This client passes the rule for /admin, and must not get elsewhere by it.
+    "nested": (
+        [(LISTED, "/", "Prefix"), ({"allowlist-source-range": "127.0.0.1"}, "/admin", "Prefix")],
+        lambda path: not is_admin(path),
+    ),
+}
+STILL_SERVED = {
+    "prefix": ["/", "/administration", "/share;jsessionid=1", "/Share/a%2Fb", "/x%5Cy"],
+    "exact": ["/admin/x"],
+    "inside": ["/share/a;b"],
+    "styles": ["/a/b.css"],
+    "nested": ["/admin/x;y"],
+    "own-rule": ["/Admin"],
+    "letters": ["/cafe"],
+}
+
+
+async def put_site(rig, host, rules):
+    for number, (notes, path, path_type) in enumerate(rules):
+        to = {"service": {"name": "a", "port": {"number": 80}}}
+        paths = [{"path": path, "pathType": path_type, "backend": to}]
+        await rig.put(
+            "Ingress",
+            f"{host}-{number}",
+            metadata={"annotations": {PREFIX + key: value for key, value in notes.items()}},
+            spec={"rules": [{"host": host, "http": {"paths": paths}}]},
+        )
+
+
+def test_no_common_backend_reads_a_protected_path_that_was_served_without_its_protection():
+    async def arrived(rig, host, target):
+        with closing(await rig.connect()) as connection:
+            return (await connection.ask(host, target)).get("path")
+
+    async def main():
+        async with ingress_rig() as rig:
+            for host, (rules, _) in PROTECTED_SITES.items():
+                await put_site(rig, host, rules)
+            await put_site(
+                rig, "own-rule", [(LISTED, "/admin", "Prefix"), ({}, "/Admin", "Prefix")]
+            )
+            await put_site(rig, "letters", [(LISTED, "/café", "Prefix"), ({}, "/", "Prefix")])
+            async with rig.running():
+                for host, (_, is_protected) in PROTECTED_SITES.items():
+                    for target in generated_targets(sized(600, release=6000)):
+                        path = await arrived(rig, host, target)
+                        for name, read in READINGS.items() if path else ():
+                            assert not is_protected(read(path)), (host, target, path, name)
+                for host, targets in STILL_SERVED.items():
+                    assert [await arrived(rig, host, each) for each in targets] == targets
+                assert await arrived(rig, "letters", "/CAF%C3%89;x/y") is None
+
+    asyncio.run(main())
 
 
 def random_match(rng):

@@ -138,9 +138,7 @@ def test_haproxy_keywords_are_plain_text_as_user_names_headers_and_annotations()
             lines = [f"{word}:{{SHA}}5en6G6MezRroT3XKqkdPOmY/BfQ=" for word in KEYWORDS]
             await rig.secret("users", {"auth": "\n".join(lines).encode()})
             listeners = [{"name": "a", "port": 80, "protocol": "HTTP"}]
-            await rig.put(
-                "Gateway", "g", spec={"gatewayClassName": "wherry", "listeners": listeners}
-            )
+            await rig.gateway("g", *listeners)
             for number, word in enumerate(KEYWORDS):
                 await put_objects(rig, f"h{number}", word)
             async with rig.running():

@@ -82,16 +82,15 @@ def test_new_haproxy_starts_beside_refused_matches_and_password_files():
                 rig, "blog/login", "/login", {"auth-type": "basic", "auth-secret": "users"}
             )
             listeners = [{"name": "a", "port": 80, "protocol": "HTTP"}]
-            await rig.put(
-                "Gateway", "blog/g", spec={"gatewayClassName": "wherry", "listeners": listeners}
-            )
+            await rig.gateway("blog/g", *listeners)
             match = {"path": {"value": "/route"}, "headers": [{"name": "a", "value": "planted"}]}
             spec = {
                 "parentRefs": [{"name": "g"}],
                 "hostnames": ["h"],
                 "rules": [{"matches": [match]}],
             }
-            await rig.put("HTTPRoute", "blog/route", spec=spec)
+            shared = {"annotations": {"wherry.io/share-host-with": "shop"}}
+            await rig.put("HTTPRoute", "blog/route", metadata=shared, spec=spec)
             async with rig.running():
                 assert await statuses(rig, "/planted/x", "/rE/x", "/login", "/route") == {"503"}
                 assert await statuses(rig, "/", "/rest") == {"200"}

@@ -32,7 +32,7 @@ def rig(run):
         for name in ("blue-1", "blue-2", "green-1", "green-2"):
             await rig.backend(name, name.partition("-")[0])
         listeners = [{"name": "http", "port": 80, "protocol": "HTTP"}]
-        await rig.put("Gateway", "web", spec={"gatewayClassName": "wherry", "listeners": listeners})
+        await rig.gateway("web", *listeners)
         await rig.put(
             "ConfigMap", "kube-system/wherry-ingress", data={"trustedProxies": "127.0.0.1"}
         )

@@ -86,7 +86,12 @@ class Home:
         )
 
     async def gateway(
-        self, key: str, *listeners: Any, address: str | None = None, **spec: Any
+        self,
+        key: str,
+        *listeners: Any,
+        address: str | None = None,
+        alone_s: float = 10,
+        **spec: Any,
     ) -> None:
         """Put a Gateway, and a route whose name and host are the Gateway's name."""
         name = key.rpartition("/")[2]
@@ -102,6 +107,13 @@ class Home:
             address,
             spec={"gatewayClassName": "wherry", "listeners": listeners or [HTTP], **spec},
         )
+        await asyncio.sleep(alone_s)
+
+    async def ingress(self, host: str, class_name: str) -> None:
+        to = {"service": {"name": "web", "port": {"number": 80}}}
+        paths = {"paths": [{"path": "/", "pathType": "Prefix", "backend": to}]}
+        spec = {"ingressClassName": class_name, "rules": [{"host": host, "http": paths}]}
+        await self.put(INGRESS, host, spec=spec)
 
     async def delete(self, kind: Kind, *names: str, namespace: str = "home") -> None:
         for name in names:
@@ -294,7 +306,9 @@ async def test_the_shared_address_loses_its_node_ports(h: Home) -> None:
 
 
 @story
-async def test_the_upgrade_moves_no_served_gateway_and_shares_no_refused_one(h: Home) -> None:
+async def test_the_upgrade_leaves_only_the_oldest_served_gateway_at_the_shared_address(
+    h: Home,
+) -> None:
     served = {"type": "Programmed", "status": "True", "reason": "Programmed", "message": ""}
     served["lastTransitionTime"] = "2027-01-01T00:00:00Z"
     await h.gateway("refused", infrastructure={"labels": {"a": "b"}})
@@ -307,12 +321,68 @@ async def test_the_upgrade_moves_no_served_gateway_and_shares_no_refused_one(h: 
         await h.w.api.patch(GATEWAY, name, status, "home", subresource="status")
     async with h.controller():
         await asyncio.sleep(5)
-        assert (await h.reached())[SHARED] == "x y"
-        assert await h.warned("SharedAddress") == {"x", "y"}
+        assert (await h.reached())[SHARED] == "x"
         assert len((await h.w.get(SERVICE, "wherry-ingress", "kube-system"))["spec"]["ports"]) == 2
-        await h.pool("192.0.2.4")
-        await h.gateway("y", HTTP, TCP, address="own")
-        assert (await h.reached()).items() >= {SHARED: "x", "192.0.2.4": "y"}.items()
+        await h.pool("192.0.2.5")
+        assert sorted((await h.reached()).values()) == ["of-envoy", "refused", "x", "y"]
+
+
+@story
+async def test_a_second_gateway_never_gets_the_shared_address_unasked(h: Home) -> None:
+    await h.pool(SHARED)
+    async with h.controller():
+        for name in ("external", "internal"):
+            await h.gateway(name, HTTP | {"hostname": name})
+        assert await h.reached() == {SHARED: "external"}
+        assert "that of Gateway home/external" in (await h.why(GATEWAY, "internal")).cause
+        await h.delete(GATEWAY, "external", "internal")
+    async with h.controller():  # the holder keeps it while git has pruned it
+        for name in ("new", "external"):
+            await h.gateway(name, HTTP | {"hostname": name})
+        await h.put(INGRESS_CLASS, "wherry", spec={"controller": CONTROLLER})
+        await h.ingress("public", "wherry")
+        assert await h.reached() == {SHARED: "external"}
+        assert "that of Gateway home/external" in (await h.why(INGRESS, "public")).cause
+
+
+@story
+async def test_of_gateways_that_appear_together_only_a_marked_one_is_shared(h: Home) -> None:
+    await h.pool(SHARED)
+    async with h.controller():
+        await h.gateway("internal", HTTP | {"hostname": "internal"}, alone_s=0)
+        assert (await h.why(GATEWAY, "internal")).state == "waiting"
+        await h.gateway("external", HTTP | {"hostname": "external"})
+        await h.delete(GATEWAY, "external")
+        await asyncio.sleep(60)
+        assert not [
+            each
+            for table in h.tables
+            for each in table
+            if isinstance(each, Rule) and each.port == 80
+        ]
+        await h.gateway("external", HTTP | {"hostname": "external"}, address="shared")
+        assert await h.reached() == {SHARED: "external"}
+
+
+@story
+async def test_a_gateway_shares_unasked_only_with_the_class_of_its_name(h: Home) -> None:
+    async with h.controller():
+        await h.put(INGRESS_CLASS, "external", spec={"controller": CONTROLLER})
+        await h.ingress("site", "external")
+        await h.gateway("external", HTTP | {"hostname": "external"})
+        await h.gateway("internal", HTTP | {"hostname": "internal"})
+        assert await h.reached() == {SHARED: "external site", SECOND: "internal"}
+
+
+@story
+async def test_of_classes_that_exist_together_the_first_in_use_is_not_shared(h: Home) -> None:
+    async with h.controller():
+        for name in ("wherry", "external", "internal"):
+            await h.put(INGRESS_CLASS, name, spec={"controller": CONTROLLER})
+        await asyncio.sleep(60)
+        await h.ingress("private", "internal")
+        await h.ingress("public", "wherry")
+        assert await h.reached() == {SHARED: "public", SECOND: "private"}
 
 
 @story
@@ -331,7 +401,7 @@ async def test_a_fenced_namespace_takes_no_address_and_displaces_nobody(h: Home)
         ):
             await h.gateway("eve/second", **spec)
             assert "annotate namespace eve" in await h.programmed("second", "eve")
-            assert await h.reached() == {SHARED: "first x"}
+            assert await h.reached() == {SHARED: "x"}
         await h.put(kinds.NAMESPACE, "eve", "shared", metadata=fenced)
         assert await h.reached() == {SHARED: "first second x"}
 
@@ -339,16 +409,11 @@ async def test_a_fenced_namespace_takes_no_address_and_displaces_nobody(h: Home)
 @story
 async def test_ingress_classes_that_share_an_address_are_warned_and_can_be_parted(h: Home) -> None:
     ours = {"controller": CONTROLLER}
-    to = {"service": {"name": "web", "port": {"number": 80}}}
-    paths = {"paths": [{"path": "/", "pathType": "Prefix", "backend": to}]}
     async with h.controller():
-        for name in "xy":
-            await h.put(INGRESS_CLASS, name, spec=ours)
-            await h.put(
-                INGRESS,
-                name,
-                spec={"ingressClassName": name, "rules": [{"host": name, "http": paths}]},
-            )
+        for name, address in (("x", None), ("y", "shared")):
+            await h.put(INGRESS_CLASS, name, address, spec=ours)
+            await h.ingress(name, name)
+            await asyncio.sleep(10)
         assert await h.warned("SharedAddress") == {"x", "y"}
         assert (await h.why(INGRESS, "y")).reason == "SharedAddress"
         await h.put(INGRESS_CLASS, "y", "onw", spec=ours)
@@ -399,7 +464,7 @@ async def define(h: Home, kind: Kind) -> None:
 async def test_policies_close_their_targets_also_in_the_first_table_after_a_start(h: Home) -> None:
     async with h.controller():
         await h.gateway("x", HTTP | {"hostname": "x"})
-        await h.gateway("y", HTTP | {"hostname": "y"})
+        await h.gateway("y", HTTP | {"hostname": "y"}, address="shared")
         await define(h, SECURITY_POLICY)
         for spec, still_open in (
             ({"targetSelectors": [{"kind": "HTTPRoute"}]}, None),

@@ -67,13 +67,16 @@ class OnePodCluster:
             NAME,
             status={"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}},
         )
-        await self.put(kinds.INGRESS_CLASS, "", "c", spec={"controller": CONTROLLER})
+        await self.put(kinds.INGRESS_CLASS, "", "wherry", spec={"controller": CONTROLLER})
         await self.put(
             kinds.SERVICE, "shop", "web", spec={"type": "ExternalName", "externalName": "a.test"}
         )
         backend = {"service": {"name": "web", "port": {"number": 80}}}
         await self.put(
-            kinds.INGRESS, "shop", "web", spec={"ingressClassName": "c", "defaultBackend": backend}
+            kinds.INGRESS,
+            "shop",
+            "web",
+            spec={"ingressClassName": "wherry", "defaultBackend": backend},
         )
         task = asyncio.ensure_future(run_leader(self.api, VirtualClock(), Random(1), self.fetch))
         try:
@@ -159,7 +162,7 @@ def test_listener_on_a_port_of_the_sidecar_is_left_out():
         await cluster.put(GATEWAY_CLASS, "", "c", spec={"controllerName": CONTROLLER})
         listeners = [{"name": "a", "port": 15021, "protocol": "HTTP"}]
         await cluster.put(
-            GATEWAY, "shop", "g", spec={"gatewayClassName": "c", "listeners": listeners}
+            GATEWAY, "shop", "wherry", spec={"gatewayClassName": "c", "listeners": listeners}
         )
         async with cluster.leader():
             await eventually(lambda: "port_15021" in cluster.delivered())

@@ -9,7 +9,7 @@ import pytest
 from wherry.addons.ingress import external_hosts, views
 from wherry.addons.ingress.cluster_view import IngressClusterView
 from wherry.addons.ingress.foreign_annotations import PREFIX
-from wherry.addons.ingress.ingress import TranslatedIngress, translate_ingresses
+from wherry.addons.ingress.ingress import TranslatedIngress
 from wherry.addons.ingress.routing_table import Certificate
 from wherry.addons.ingress.routing_table_builder import build_routing_plan
 from wherry.api.objects import EndpointSlice, Service
@@ -29,7 +29,10 @@ def cluster(ingress: dict[str, Any], **external: str) -> IngressClusterView:
     return IngressClusterView(
         settings=views.IngressConfigMap(),
         ingress_classes={
-            "c": views.ControllerClass(spec=views.ControllerClassSpec(controller=views.CONTROLLER))
+            "c": msgspec.convert(
+                {"metadata": {"name": "c"}, "spec": {"controller": views.CONTROLLER}},
+                views.ControllerClass,
+            )
         },
         ingresses={"shop/a": msgspec.convert(ingress, views.Ingress)},
         gateway_classes={},
@@ -57,7 +60,7 @@ def translated(
     named = {PREFIX * ("/" not in key) + key: value for key, value in annotations.items()}
     spec = {"ingressClassName": "c", "rules": [rule]}
     meta = {"namespace": "shop", "name": "a", "annotations": named}
-    return translate_ingresses(cluster({"metadata": meta, "spec": spec}))[0]
+    return build_routing_plan(cluster({"metadata": meta, "spec": spec})).ingresses[0]
 
 
 def outcome(annotations: dict[str, str], host: str = "shop.example") -> str:

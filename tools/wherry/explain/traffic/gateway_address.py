@@ -26,6 +26,14 @@ def _shared_hint(answer: Answer, exposure: str) -> Answer:
     )
 
 
+def explain_settling(answer: Answer, status: object) -> Answer | None:
+    """Say that a new Gateway waits for the shared address; None if it does not."""
+    if _condition(status, "Programmed").get("message") != sharing.SETTLING:
+        return None
+    cause = f"is new: {sharing.SETTLING}"
+    return replace(answer, state=WAITING, reason="NoAddress", cause=cause, helps="")
+
+
 def explain_gateway_address(answer: Answer, status: object) -> Answer | None:
     """Say that a Gateway of Wherry lacks its own address or shares one; None if neither is so."""
     place = _condition(status, sharing.CONDITION)
@@ -111,7 +119,10 @@ def explain_class_address(answer: Answer, ingress: Json, reader: CachedReader) -
         and state.address
         and not ingress.get("status", {}).get("loadBalancer", {}).get("ingress")
     ):
-        cause = f"is not served: IngressClass {state.meta.name} needs its own address, and has none"
+        cause = (
+            f"is not served: IngressClass {state.meta.name} needs its own address, because "
+            f"{state.why_own}, and has none"
+        )
         helps = f"for that class, {state.invalid or sharing.HOW_TO_GET_ONE}"
         return replace(answer, state=BROKEN, reason="NoAddress", cause=cause, helps=helps)
     return _shared_hint(answer, exposure) if exposure else None

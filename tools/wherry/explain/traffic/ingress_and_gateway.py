@@ -7,10 +7,11 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
+from wherry.addons.ingress.cluster_view import NAME, NAMESPACE
 from wherry.addons.ingress.views import CONTROLLER, ControllerClass
 from wherry.api import Json
 from wherry.api.errors import BadRequestError, ForbiddenError
-from wherry.api.kinds import INGRESS, INGRESS_CLASS, SECRET, SERVICE, Kind
+from wherry.api.kinds import CONFIG_MAP, INGRESS, INGRESS_CLASS, SECRET, SERVICE, Kind
 from wherry.api.objects import Meta, ObjectMeta, Service
 from wherry.control.explanation import BROKEN, FINE, HINT, WAITING, Ref, worst
 from wherry.explain import fix
@@ -27,6 +28,7 @@ from wherry.explain.traffic.gateway_address import (
     explain_by_parents,
     explain_class_address,
     explain_gateway_address,
+    explain_settling,
 )
 from wherry.explain.traffic.ingress_controller_warnings import (
     AUTH_SECRET,
@@ -52,6 +54,11 @@ _WARNINGS: Final = {
         "NotAccepted",
         "has a host that is not served",
         "use a host that your namespace owns",
+    ),
+    "ProtectedHost": (
+        "NotAccepted",
+        "has a host that is not served",
+        "use another host, or ask that host's owner for the annotation",
     ),
     "TooLarge": ("Closed", "is too large", "split it into several Ingresses"),
     "Conflict": (
@@ -194,7 +201,11 @@ def _is_event_only_warning(event: Event, ingress: Json, reader: CachedReader) ->
             meta = ingress["metadata"]
             if name := (meta.get("annotations") or {}).get(AUTH_SECRET, "").rpartition("/")[2]:
                 reader.get_json(SECRET, name, meta["namespace"])
-        if event.reason in ("Conflict", "SharedHost", "Fenced"):
+        if event.reason == "InvalidAnnotation" and f"ConfigMap {NAMESPACE}/" in event.message:
+            reader.get_json(CONFIG_MAP, NAME, NAMESPACE)
+        if event.reason == "InvalidAnnotation" and INGRESS_CLASS.kind in event.message:
+            reader.list_raw(INGRESS_CLASS)
+        if event.reason in ("Conflict", "SharedHost", "Fenced", "ProtectedHost"):
             reader.list_raw(INGRESS)
     except ForbiddenError:
         return True
@@ -294,6 +305,8 @@ def _web_addresses(service: Service) -> list[str]:
 def explain_route(kind: Kind, obj: AnyObject, reader: CachedReader) -> Answer:
     """Explain a route by what each parent's controller reports, or a Gateway by its listeners."""
     told = explain_any_kind(kind, obj, reader)
+    if settling := explain_settling(told, obj.status):
+        return settling
     controllers = (each.get("controllerName") for each in _get_dict_list(obj.status, "parents"))
     if CONTROLLER in controllers and (unserved := explain_unserved(told, reader)):
         return unserved

@@ -11,15 +11,17 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
 
 from wherry.addons.ingress import views
-from wherry.addons.ingress.cluster_view import NAMESPACE, IngressClusterView, ResolvedBackend
+from wherry.addons.ingress.cluster_view import NAME, NAMESPACE, IngressClusterView, ResolvedBackend
 from wherry.addons.ingress.foreign_annotations import PREFIX
 from wherry.addons.ingress.gateways import sharing
 from wherry.addons.ingress.gateways.ingress_classes import (
     ClassState,
-    place_classes,
     sharing_classes,
+    translate_classes,
 )
 from wherry.addons.ingress.gateways.own_address import OwnAddresses
+from wherry.addons.ingress.gateways.placement import place_all
+from wherry.addons.ingress.gateways.shared_address import OWN_CLASS
 from wherry.addons.ingress.routing_table import Rule
 from wherry.api import Json, gateway, kinds
 from wherry.api.errors import BadRequestError, ForbiddenError, NotFoundError
@@ -33,7 +35,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 V = TypeVar("V", bound=View)
-_OWN_CLASS: Final = "wherry"
 OLD_CLASS: Final = "kubernetes.io/ingress.class"
 AUTH_SECRET: Final = f"{PREFIX}auth-secret"
 
@@ -121,11 +122,12 @@ def _build_ingress_cluster(reader: CachedReader, **objects: Any) -> IngressClust
     nothing: dict[str, Any] = {
         name: {} for name in ("gateway_classes", "gateways", "routes", "grants")
     }
-    record = reader.get_if_permitted(
-        kinds.CONFIG_MAP, views.IngressConfigMap, RECORD_NAME, NAMESPACE
+    settings, record = (
+        reader.get_if_permitted(kinds.CONFIG_MAP, views.IngressConfigMap, name, NAMESPACE)
+        for name in (NAME, RECORD_NAME)
     )
     return _UserVisibleCluster(
-        settings=views.IngressConfigMap(),
+        settings=settings or views.IngressConfigMap(),
         address_record=record or views.IngressConfigMap(),
         secrets=_LazySecrets(kinds.SECRET, views.Secret, reader),
         services=_LazyObjectMap(kinds.SERVICE, Service, reader),
@@ -143,8 +145,9 @@ def _ingress_classes(reader: CachedReader) -> dict[str, views.ControllerClass]:
             for c in reader.list_objects(kinds.INGRESS_CLASS, views.ControllerClass)
         }
     return {
-        _OWN_CLASS: views.ControllerClass(
-            spec=views.ControllerClassSpec(controller=views.CONTROLLER)
+        OWN_CLASS: views.ControllerClass(
+            metadata=ObjectMeta(name=OWN_CLASS),
+            spec=views.ControllerClassSpec(controller=views.CONTROLLER),
         )
     }
 
@@ -217,15 +220,19 @@ def class_placement(
 ) -> tuple[ClassState | None, str]:
     """Return Wherry's IngressClass `name`, and what it exposes by sharing its address, or ""."""
 
-    def place_all() -> tuple[dict[str, ClassState], str]:
-        cluster = _build_ingress_cluster(reader, ingress_classes={}, ingresses={})
-        classes = place_classes(_ingress_classes(reader), OwnAddresses(cluster))
-        ingresses = _list_by_key(kinds.INGRESS, views.Ingress, namespace, reader).values()
+    def place_classes() -> tuple[dict[str, ClassState], str]:
+        ingresses = _list_by_key(kinds.INGRESS, views.Ingress, namespace, reader)
+        cluster = _build_ingress_cluster(
+            reader, ingress_classes=_ingress_classes(reader), ingresses=ingresses
+        )
+        addresses = OwnAddresses(cluster)
+        places = place_all(cluster, addresses, set()).classes
+        classes = translate_classes(cluster, places, addresses)
         return classes, sharing.describe_exposure(
-            kinds.INGRESS_CLASS, sharing_classes(classes, ingresses)
+            kinds.INGRESS_CLASS, sharing_classes(classes, ingresses.values())
         )
 
-    classes, exposure = reader.memoize(("ingress classes", namespace), place_all)
+    classes, exposure = reader.memoize(("ingress classes", namespace), place_classes)
     state = classes.get(name)
     return state, exposure if state and not state.address else ""
 
@@ -253,7 +260,7 @@ def find_overriding_route(route: ObjectMeta, reader: CachedReader) -> tuple[str,
         return {
             rule.owner: (rule.match.host + rule.match.path, winner)
             for rule in _build_routing_plan(cluster).table
-            if isinstance(rule, Rule) and not rule.match.fallback
+            if isinstance(rule, Rule) and not (rule.match.fallback or rule.match.spelling)
             if (winner := winners.setdefault((rule.port, rule.match), rule.owner)) != rule.owner
         }
 

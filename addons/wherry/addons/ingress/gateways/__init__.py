@@ -4,7 +4,8 @@ A Gateway or IngressClass is served either at the shared address or at an addres
 with `translation.py`, which translates Gateways into ports and certificates.
 
     listener         the protocol, kinds of routes and certificates of one listener
-    placement        decides whether a Gateway gets the shared address or its own
+    placement        decides whether a Gateway or class gets the shared address or its own
+    shared_address   decides which one of them gets the shared address unasked
     ingress_classes  which IngressClasses are this controller's, and the address of each
     sharing          the annotation that chooses an address
     own_address      an own address, which is a Service that leads to private ports of HAProxy

@@ -65,6 +65,7 @@ class OwnAddresses:
         services: The existing Services of own addresses, by name.
         desired: By the Service's name.
         released: The names of those whose object is now at the shared address.
+        holders: Who has the shared address unasked; None until that is decided.
     """
 
     def __init__(self, cluster: IngressClusterView) -> None:
@@ -77,13 +78,14 @@ class OwnAddresses:
         }
         self.desired: dict[str, OwnAddress] = {}
         self.released: set[str] = set()
+        self.holders: tuple[str, ...] | None = None
         self._shared = cluster.own_service
-        self._holders: dict[int | str, tuple[str, int]] = {
+        self._port_users: dict[int | str, tuple[str, int]] = {
             port.target_port or port.port: (name, port.port)
             for name, service in (*sorted(self.services.items()), ("", self._shared))
             for port in service.spec.ports
         }
-        self._held = {holder: number for number, holder in self._holders.items()}
+        self._held = {holder: number for number, holder in self._port_users.items()}
 
     def is_recorded(self, kind: Kind, meta: ObjectMeta) -> bool:
         """Tell whether an object of this name has, or had, an own address."""
@@ -108,7 +110,7 @@ class OwnAddresses:
 
     def claim_shared_port(self, number: int) -> bool:
         """Take one of HAProxy's ports for the shared address; False if it is a private one."""
-        return not self._holders.setdefault(number, ("", number))[0]
+        return not self._port_users.setdefault(number, ("", number))[0]
 
     def open_port(self, address: OwnAddress, public: Port) -> Port | None:
         """Add a port to `address`, and return it with its private number; None if none is free."""
@@ -128,6 +130,6 @@ class OwnAddresses:
         start = int.from_bytes(hashlib.sha256(repr(holder).encode()).digest()[:4])
         for step in range(len(PRIVATE_PORTS)):
             number = PRIVATE_PORTS[(start + step) % len(PRIVATE_PORTS)]
-            if self._holders.setdefault(number, holder) == holder:
+            if self._port_users.setdefault(number, holder) == holder:
                 return number
         return None

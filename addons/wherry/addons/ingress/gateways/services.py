@@ -17,6 +17,7 @@ from wherry.api.kinds import CONFIG_MAP, SERVICE
 from wherry.api.load_balancer import METALLB_ADDRESSES, METALLB_PREFIXES, addresses_of, condition_of
 from wherry.api.objects import ObjectMeta, Service
 from wherry.api.objects.own_addresses import (
+    HOLDERS_ANNOTATION,
     OWNER_ANNOTATION,
     RECORD_NAME,
     AddressRecord,
@@ -37,8 +38,10 @@ def address_writes(
     """Yield the writes that are due. A name is recorded before it gets its Service."""
     actual = parse_records(addresses.record.data)
     desired = _desired_records(addresses, actual, round(now, 2))
-    if desired != actual:
-        yield _record_write(addresses.record.metadata, actual, desired)
+    meta = addresses.record.metadata
+    notes = {} if addresses.holders is None else {HOLDERS_ANNOTATION: " ".join(addresses.holders)}
+    if desired != actual or not notes.items() <= meta.annotations.items():
+        yield _record_write(meta, actual, desired, notes)
     for name, each in addresses.desired.items():
         if each.ports and name in actual and shared.metadata.name and not _is_applied(each, shared):
             yield Apply(SERVICE, NAMESPACE, name, _service_body(each, shared))
@@ -74,13 +77,17 @@ def _desired_records(
 
 
 def _record_write(
-    meta: ObjectMeta, actual: dict[str, AddressRecord], desired: dict[str, AddressRecord]
+    meta: ObjectMeta,
+    actual: dict[str, AddressRecord],
+    desired: dict[str, AddressRecord],
+    annotations: dict[str, str],
 ) -> Apply | Patch:
     if not meta.name:  # empty, since only a patch can be made to fail if the cache is behind
         body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": RECORD_NAME}}
         return Apply(CONFIG_MAP, NAMESPACE, RECORD_NAME, body)
     data = {name: msgspec.json.encode(each).decode() for name, each in desired.items()}
-    return patch(CONFIG_MAP, meta, {"data": dict.fromkeys(actual) | data})
+    change = {"metadata": {"annotations": annotations}, "data": dict.fromkeys(actual) | data}
+    return patch(CONFIG_MAP, meta, change)
 
 
 def _service_body(address: OwnAddress, shared: Service) -> Json:

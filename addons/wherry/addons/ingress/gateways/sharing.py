@@ -26,6 +26,9 @@ HOW_TO_GET_ONE: Final = (
     f"Services at their addresses); or annotate it with {ANNOTATION}={SHARED}, which serves its "
     "routes at the shared address"
 )
+SETTLING: Final = (
+    "it gets the shared address in a few seconds, unless another Gateway or IngressClass appears"
+)
 
 
 def parse_ip(text: str) -> str:

@@ -6,12 +6,17 @@ and 443 HTTPS.
 
 import re
 from collections import defaultdict
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
 import msgspec
 
-from wherry.addons.ingress.cluster_view import IngressClusterView, oldest_first
+from wherry.addons.ingress.cluster_view import (
+    IngressClusterView,
+    oldest_first,
+    without_balancer_keys,
+)
 from wherry.addons.ingress.gateways import sharing
 from wherry.addons.ingress.gateways.listener import (
     ROUTE_KINDS,
@@ -22,11 +27,13 @@ from wherry.addons.ingress.gateways.listener import (
     route_kinds_problem,
 )
 from wherry.addons.ingress.gateways.own_address import OwnAddress, OwnAddresses, service_name
-from wherry.addons.ingress.gateways.placement import is_annotated_shared, place_gateways
+from wherry.addons.ingress.gateways.placement import Placement, is_annotated_shared
 from wherry.addons.ingress.namespace_budget import MAX_PORTS, NamespaceBudget
+from wherry.addons.ingress.protection.keys import why_closed_by
 from wherry.addons.ingress.routing_table import HTTP, HTTPS, STANDARD_PORTS, STATUS_PORT, Port
 from wherry.addons.ingress.views import CONTROLLER
 from wherry.api.gateway import GATEWAY, Gateway
+from wherry.api.objects import ObjectMeta
 from wherry.api.objects.acme import ISSUER_ANNOTATION
 
 _RESERVED_KEYS: Final = {
@@ -43,6 +50,7 @@ _FOREIGN_REQUESTS: Final = (
 _TOO_MANY_PORTS: Final = ConditionProblem(
     "PortUnavailable", f"a namespace may open {MAX_PORTS} ports"
 )
+_SETTLING: Final = ConditionProblem("Pending", sharing.SETTLING)
 _MOVE: Final = (
     f"the annotation {sharing.ANNOTATION}={sharing.OWN} moves the Gateway to its own address"
 )
@@ -55,6 +63,7 @@ class GatewayState:
     Attributes:
         why_own: Why it needs its own address; "" at the shared one, None if it has no place yet.
         address: Its own address, if it may have one.
+        why_closed: Names a key that asks for a protection; its routes then answer 503.
     """
 
     gateway: Gateway
@@ -63,12 +72,11 @@ class GatewayState:
     is_fenced: bool
     why_own: str | None = None
     address: OwnAddress | None = None
+    why_closed: str = ""
 
 
-def translate_gateways(
-    cluster: IngressClusterView, addresses: OwnAddresses
-) -> dict[str, GatewayState]:
-    """Return this controller's Gateways by key, the oldest first; add theirs to `addresses`."""
+def find_gateways(cluster: IngressClusterView, addresses: OwnAddresses) -> dict[str, GatewayState]:
+    """Return this controller's Gateways by key, the oldest first, without addresses and ports."""
     found = {}
     for gateway in oldest_first(cluster.gateways.values()):
         of_class = cluster.gateway_classes.get(gateway.spec.gateway_class_name)
@@ -82,13 +90,34 @@ def translate_gateways(
                 _gateway_problem(gateway, class_parameters=bool(of_class.spec.parameters_ref)),
                 [ListenerState(spec, public_port(spec)) for spec in gateway.spec.listeners],
                 cluster.is_fenced(gateway.metadata.namespace),
+                why_closed=cluster.why_all_closed or _why_closed(gateway, of_class.metadata),
             )
-    refused = {key for key, state in found.items() if state.unaccepted}
-    places = place_gateways([each.gateway for each in found.values()], refused, cluster, addresses)
+    return found
+
+
+def _why_closed(gateway: Gateway, of_class: ObjectMeta) -> str:
+    name = f"{GATEWAY.kind} {gateway.metadata.key}"
+    given = gateway.spec.infrastructure.get("annotations")
+    notes = without_balancer_keys(given if isinstance(given, dict) else {})
+    for each in gateway.spec.listeners:
+        notes |= each.tls.options
+    texts = {key: str(value) for key, value in notes.items()} | gateway.metadata.annotations
+    return why_closed_by(name, texts) or why_closed_by(
+        f"GatewayClass {of_class.name}", of_class.annotations
+    )
+
+
+def translate_gateways(
+    found: Mapping[str, GatewayState],
+    placement: Placement,
+    cluster: IngressClusterView,
+    addresses: OwnAddresses,
+) -> None:
+    """Give the Gateways their addresses, ports and certificates; add theirs to `addresses`."""
     ports = _PortClaims(cluster, addresses)
     budgets = defaultdict[str, NamespaceBudget](NamespaceBudget)
     for key, state in found.items():
-        state.why_own = places.get(key)
+        state.why_own = placement.gateways[key]
         _assign_address(state, addresses)
         budget = budgets[state.gateway.metadata.namespace]
         ports.claim_all(state, budget)
@@ -96,7 +125,6 @@ def translate_gateways(
             each.unresolved = add_certificates(
                 each, state.gateway, cluster, budget
             ) or route_kinds_problem(each.spec)
-    return found
 
 
 def _gateway_problem(gateway: Gateway, *, class_parameters: bool) -> ConditionProblem | None:
@@ -149,7 +177,9 @@ def _requested_addresses(gateway: Gateway) -> tuple[str, ...]:
 def _assign_address(state: GatewayState, addresses: OwnAddresses) -> None:
     gateway = state.gateway
     meta = state.gateway.metadata
-    if state.why_own == "":
+    if state.why_own is None:
+        state.unaccepted = state.unaccepted or _SETTLING
+    elif state.why_own == "":
         addresses.released.add(service_name(GATEWAY, meta))
     elif state.why_own and state.is_fenced:
         state.unaccepted = state.unaccepted or ConditionProblem(

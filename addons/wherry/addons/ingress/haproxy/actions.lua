@@ -1,5 +1,5 @@
--- The two checks that HAProxy has no action for. Each sets a variable only if it comes to its end,
--- and the rules that follow it (backend.py) refuse a request without that variable.
+-- The checks that HAProxy has no action for. The two logins set a variable only if they come to their
+-- end, and the rules that follow them (backend.py) refuse a request without that variable.
 
 local DIGITS = "./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
 local MOST_COOKIES = 8
@@ -115,4 +115,33 @@ core.register_action("forward_auth", {"http-req"}, function(txn)
     end
   end
   if add_request_headers(txn, for_backend) then txn:set_var("txn.auth_status", status) end
+end)
+
+-- `filter lua.body_limit BYTES` counts a request's body whose length is not announced, as with
+-- chunks. The backend sees an aborted request, and never more than BYTES of it.
+local BodyLimit = {id = "body_limit", flags = filter.FLT_CFG_FL_HTX}
+BodyLimit.__index = BodyLimit
+
+function BodyLimit:new()
+  return setmetatable({left = self.most}, BodyLimit)
+end
+
+function BodyLimit:http_headers(txn, message)
+  if message:is_resp() or txn.f:req_hdr_cnt("content-length") > 0 then return end
+  -- What follows a whole request without a body, such as a WebSocket's, is not counted.
+  if not message:eom() or txn.f:req_body_len() > 0 then
+    filter.register_data_filter(self, message.channel)
+  end
+end
+
+function BodyLimit:http_payload(txn, message)
+  local size = message:input()
+  if size > self.left then size = #(message:body() or "") end -- without trailers and the end mark
+  self.left = self.left - size
+  if self.left < 0 then txn:done({status = 413}) end
+end
+
+core.register_filter("body_limit", BodyLimit, function(class, arguments)
+  class.most = tonumber(arguments[1])
+  return class
 end)

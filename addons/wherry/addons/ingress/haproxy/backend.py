@@ -200,6 +200,7 @@ def _rate_limit_lines(action: RoutingAction) -> Iterator[str]:
             yield f"http-request deny status 429 if {{ {counter}(0) gt {most} }}"
     if most := action.body_bytes:
         yield f"http-request deny status 413 if {{ req.hdr_val(content-length) gt {most} }}"
+        yield f"filter lua.body_limit {most}"
 
 
 def _cors_lines(cors: Cors) -> Iterator[str]:

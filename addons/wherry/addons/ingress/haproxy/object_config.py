@@ -17,6 +17,11 @@ from wherry.addons.ingress.haproxy.backend import (
 )
 from wherry.addons.ingress.haproxy.blocks import Block, join_lines
 from wherry.addons.ingress.haproxy.escaping import MAX_STEPS, bounded_regex, escape_argument
+from wherry.addons.ingress.haproxy.folded_paths import (
+    SPELLING_TESTS,
+    folded_literal,
+    folded_pattern,
+)
 from wherry.addons.ingress.path_regex import literal_prefix
 from wherry.addons.ingress.pods.served_state import report_name
 from wherry.addons.ingress.routing_table import (
@@ -78,7 +83,7 @@ def regex_steps(rules: Iterable[Rule]) -> dict[tuple[int, str], int]:
         match = rule.match
         fields = sum(each.regex for each in (*match.headers, *match.query))
         # A query may repeat a parameter.
-        counts[rule.port, match.host] += match.path_type.startswith("regex") + 4 * fields
+        counts[rule.port, match.host] += _needs_regex(match) + 4 * fields
     return {at: max(1, min(MAX_STEPS, _STEPS_OF_A_HOST // (n or 1))) for at, n in counts.items()}
 
 
@@ -150,25 +155,39 @@ def _routing_lines(
         terms.append("any_path")
     if match.needs_endpoint:
         terms.append(f"{{ nbsrv({backend}) gt 0 }}")
-    if not match.path_type.startswith("regex"):
+    if not _needs_regex(match):
         yield f"  use_backend {backend} if {' '.join(terms)}"
         return
-    test = "var(txn.path) -m reg --"
-    pattern = path_pattern(match)
-    subtree = _literal_acl(
-        "var(txn.path),lower", "beg", literal_prefix(match.path).lower().encode()
-    )
+    path = "var(txn.folded)" if _is_folded(match) else "var(txn.path)"
+    test = f"{path} -m reg --"
+    pattern = folded_pattern(match) if _is_folded(match) else path_pattern(match)
+    subtree = _literal_acl(f"{path},lower", "beg", literal_prefix(match.path).lower().encode())
     matches = _Acl((f"{test} {bounded_regex(pattern, steps)}",), subtree.closed)
     gave_up = _Acl((f"{test} {bounded_regex(f'(?!{pattern})', steps)}",), negated=True)
     yield f"  use_backend {backend} if {' '.join([*terms, term(matches)])}"
     yield f"  use_backend undecided if {' '.join([*terms, term(gave_up)])}"
 
 
+def _is_folded(match: RequestMatch) -> bool:
+    return match.spelling in ("folded", "folded-text")
+
+
+def _needs_regex(match: RequestMatch) -> bool:
+    if _is_folded(match):
+        return folded_literal(match) is None
+    return match.path_type.startswith("regex")
+
+
 def _match_acls(match: RequestMatch, steps: int) -> Iterator[_Acl]:
     if match.host:
         yield _host_acl(match.host, one_label=match.one_label)
     path = unquote_to_bytes(match.path)
-    if match.path_type == "exact":
+    if test := SPELLING_TESTS.get(match.spelling):
+        yield _Acl((test,), (test,))
+    if _is_folded(match):
+        if literal := folded_literal(match):
+            yield _literal_acl("var(txn.folded_directory)", *literal)
+    elif match.path_type == "exact":
         yield _literal_acl("var(txn.path)", "str", path)
     elif match.path_type == "prefix" and path.rstrip(b"/"):
         yield _literal_acl("var(txn.directory)", "beg", path.rstrip(b"/") + b"/")

@@ -28,6 +28,7 @@ from wherry.addons.ingress.haproxy.backend import (
 )
 from wherry.addons.ingress.haproxy.blocks import Block, config_files, join_lines
 from wherry.addons.ingress.haproxy.escaping import escape_argument, short_hash
+from wherry.addons.ingress.haproxy.folded_paths import SET_FOLDED_PATH
 from wherry.addons.ingress.haproxy.forwarded_headers import forwarded_header_lines
 from wherry.addons.ingress.haproxy.object_config import (
     ANY_PATH_ACL,
@@ -161,7 +162,9 @@ def render(table: Table, setup: HaproxySettings, cache: ReuseCache) -> dict[str,
     parts: list[Block | str] = [*head, *_status_frontend_lines(setup)]
     routing, maps = _render_routing(rules, groups, objects)
     listeners = {each.port: each.hosts for each in table if isinstance(each, ListenerHosts)}
-    bundles = dict.fromkeys(each.action.verify.ca_pem for each in rules if each.action.verify)
+    servers = [each.action for each in rules]
+    servers += [each.action.forward.to for each in rules if each.action.forward]
+    bundles = dict.fromkeys(each.verify.ca_pem for each in servers if each.verify)
     files |= {ca_file_name(pem): render_ca_file(pem) for pem in bundles if pem}
     rules_by_port = defaultdict[int, list[Rule]](list)
     for rule in rules:
@@ -309,6 +312,8 @@ def _optional_variable_lines(rules: Sequence[Rule]) -> Iterator[str]:
     hosts = (host for each in rules for host in (each.match.host, *each.match.except_hosts))
     if any(host.startswith("*") for host in hosts):
         yield """  http-request set-var(txn.domain) 'var(txn.host),regsub("^[^.]+",*)'"""
+    if any(each.match.spelling for each in rules):
+        yield SET_FOLDED_PATH
     if any(each.match.below < ALL for each in rules):
         yield f"  http-request set-var(txn.random) rand({ALL})"
     if any(each.match.session or each.action.session for each in rules):

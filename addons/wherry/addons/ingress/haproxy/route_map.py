@@ -79,7 +79,7 @@ def _fits_a_map(rule: Rule) -> bool:
     match = rule.match
     if rule.action.stream or match.path_type not in ("exact", "prefix"):
         return False
-    if match.method or match.headers or match.query or match.session:
+    if match.method or match.headers or match.query or match.session or match.spelling:
         return False
     if match.below < ALL or match.needs_endpoint or len(match.path) > _MAX_PATH_LENGTH:
         return False

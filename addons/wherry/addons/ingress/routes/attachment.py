@@ -78,7 +78,10 @@ def translate_routes(
     cache: ReuseCache,
 ) -> list[RouteState]:
     """Translate all routes, oldest first, and record each in the listeners it attaches to."""
-    targets = find_targets(cluster)
+    targets = {
+        **find_targets(cluster),
+        **{(f"Gateway/{key}", ""): g.why_closed for key, g in gateways.items() if g.why_closed},
+    }
     parents = {
         key: [(each.spec, each.port, each.can_serve, each.unaccepted) for each in gateway.listeners]
         for key, gateway in gateways.items()
@@ -176,6 +179,13 @@ class _RouteAttacher:
     served: list[_Place] = field(default_factory=list)
     oversized: list[_Place] = field(default_factory=list)
     _annotated: dict[str, tuple[RoutingAction, str]] = field(default_factory=dict)
+    _why_backend_closes: str = ""
+
+    def __post_init__(self) -> None:
+        for ref in (ref for rule in self.state.route.spec.rules for ref in rule.backend_refs):
+            backend = self.translator.resolve(ref)
+            if not isinstance(backend, ConditionProblem):
+                self._why_backend_closes = self._why_backend_closes or backend.why_closed
 
     def attach(self, ref: Reference, gateway: GatewayState) -> ConditionProblem | None:
         state = self.state
@@ -222,6 +232,8 @@ class _RouteAttacher:
         for target in ((state.owner_name, ""), (parent, ""), (parent, place.listener.spec.name)):
             if target in self.targets:
                 return self.translator.closed, self.targets[target]
+        if self._why_backend_closes:
+            return self.translator.closed, self._why_backend_closes
         differs_by_host = "$" in state.route.metadata.annotations.get(f"{PREFIX}auth-url", "")
         host = place.host.host if differs_by_host else ""
         if host not in self._annotated:
