@@ -39,3 +39,26 @@ def test_the_port_behind_the_ingress_is_not_listed_as_published():
 
 def test_one_of_several_ports_must_be_named():
     assert "as in a.test:1" in labelled("a.test", expose=["1", "2"]).refusals[0]
+
+
+@pytest.mark.parametrize(
+    "key",
+    [
+        "traefik.http.middlewares.a.basicauth.users",
+        "traefik.http.routers.a.middlewares",
+        "traefik.http.routers.a.entrypoints",
+        "caddy.basic_auth",
+        "nginx.ingress.kubernetes.io/auth-url",
+    ],
+)
+def test_a_label_that_protects_refuses_the_ingress_unless_it_is_ignored(key):
+    published = {"wherry.io/https": "a.test", "traefik.http.routers.a.rule": "Host(`a.test`)"}
+    for service in (
+        {"labels": published | {key: "x"}},
+        {"labels": published, "deploy": {"labels": {key: "x"}}},
+    ):
+        (refusal,) = stack_of({"a": service}).refusals
+        assert key in refusal
+        service["labels"] = service["labels"] | {"wherry.io/ignore-keys": key}
+        assert stack_of({"a": service}).refusals == []
+    assert stack_of({"a": {"labels": {key: "x"}}}).refusals == []

@@ -1,11 +1,13 @@
 """Gives a Compose service an Ingress with TLS for the label `wherry.io/https`. Pure.
 
-The label's value is `HOST[,HOST][:PORT]`.
+The label's value is `HOST[,HOST][:PORT]`. Labels for Traefik or Caddy may ask for a login. The
+Ingress would lack it, so such a service is refused.
 """
 
 import re
 from typing import Final
 
+from wherry.addons.ingress.protection.keys import IGNORE, protecting_keys
 from wherry.api.objects.acme import ISSUER_ANNOTATION
 from wherry.stack.model import ComposeMapping, Stack
 from wherry.stack.names import object_name
@@ -30,6 +32,7 @@ def add_ingress(service: ComposeMapping, name: str, host_service: str, stack: St
     issuer = labels.consume(ISSUER_ANNOTATION) or _ISSUER
     ports = {number} if colon else _tcp_ports(service) or {"80"}
     port = min(ports)
+    _refuse_protections(service, labels)
     if not all(map(_HOST.fullmatch, hosts)) or not re.fullmatch("[1-9][0-9]{0,4}", port):
         labels.add_refusal(LABEL, "write HOST or HOST:PORT, such as photos.example.com:8080")
     elif len(ports) > 1:
@@ -54,6 +57,18 @@ def add_ingress(service: ComposeMapping, name: str, host_service: str, stack: St
             f"https://{hosts[0]} routes to port {port} once ClusterIssuer {issuer} has issued "
             f"its certificate; see 'wherry why -n {stack.name} ingress/{made}'",
         )
+
+
+def _refuse_protections(service: ComposeMapping, labels: ComposeMapping) -> None:
+    ignored = {IGNORE: str(labels.consume(IGNORE, ""))}
+    for_swarm = (service.values.get("deploy") or {}).get("labels") or {}
+    for path, given in (("labels", labels.values), ("deploy.labels", for_swarm)):
+        for key in protecting_keys({key: str(text or "") for key, text in given.items()} | ignored):
+            service.add_refusal(
+                f"{path}.{key}",
+                f"{LABEL} would publish the service without this protection; write an Ingress "
+                f"that has it (see 'wherry docs ingress'), or list the key in the label {IGNORE}",
+            )
 
 
 def _tcp_ports(service: ComposeMapping) -> set[str]:
