@@ -24,6 +24,7 @@ from wherry.machine.step_back.consequences import (
     StepBackPlan,
     plan_step_back,
 )
+from wherry.machine.step_back.kept_addresses import kept_addresses
 from wherry.machine.step_back.operator_status import statuses_to_keep
 from wherry.machine.step_back.plan_format import format_plan, raise_refusal
 from wherry.machine.step_back.plan_inputs import (
@@ -274,3 +275,15 @@ def test_restore_plan_tells_two_objects_of_one_name_apart():
         f"  access returns: {key}; the deleted one of that name, with another uid",
         f"  lost: {key}; the one created since",
     ]
+
+
+def test_a_restore_keeps_who_has_the_shared_address_now():
+    key = "configmaps/kube-system/wherry-ingress-addresses"
+    record = stored()
+    record["metadata"]["annotations"] = {"wherry.io/shared-address-of": "Gateway/home/external"}
+    now = store_of({key: record})
+    for saved in (store_of({}), store_of({key: stored()})):
+        _, (write,) = edit_store(saved, kept_addresses(now, saved), {}, EncryptionPolicy())
+        assert json.loads(write.value) == record
+    other_cluster = store_of({"namespaces/kube-system": stored(uid="other")})
+    assert kept_addresses(now, other_cluster) == kept_addresses(None, now) == {}

@@ -37,6 +37,7 @@ from wherry.machine.settings.flag_merging import overlay_flags
 from wherry.machine.settings.last_start import last_settings
 from wherry.machine.step_back import current_state, revocations, store_state
 from wherry.machine.step_back.consequences import StepBackPlan, plan_step_back
+from wherry.machine.step_back.kept_addresses import kept_addresses
 from wherry.machine.step_back.operator_status import statuses_to_keep
 from wherry.machine.step_back.plan_inputs import (
     ClusterState,
@@ -140,7 +141,8 @@ def prepare_restore(
     held = result.credentials
     edits = revocations.revocations(store, base, keeps_keys=now.credentials == held)
     listed = {key: name for key, name in {**base.retired, **gone}.items() if key not in held}
-    left, writes = store_state.edit_store(base, edits, listed, keys.encryption)
+    kept = {**edits, **kept_addresses(store, base)}
+    left, writes = store_state.edit_store(base, kept, listed, keys.encryption)
     # The owner's choice reverts nothing.
     if request.datastore is not None and now.flags is not None:
         now = replace(now, flags={**without_datastore(now.flags), **target.datastore.flags})

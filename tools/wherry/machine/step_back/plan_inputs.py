@@ -8,7 +8,7 @@ from typing import Final, Literal
 import orjson
 
 from wherry.api import Json
-from wherry.api.objects import fence
+from wherry.api.objects import fence, own_addresses
 from wherry.api.volumes import backup
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.machine.install.facts import InstalledRelease
@@ -30,6 +30,7 @@ JOIN_TOKENS: Final = f"{SECRETS}kube-system/bootstrap-token-"
 NODES: Final = "/registry/minions/"
 NODE_RECORDS: Final = f"/registry/configmaps/{node_record.NAMESPACE}/{node_record.PREFIX}"
 RECOVERY_SECRET: Final = f"{SECRETS}{backup.NAMESPACE}/{backup.MASTERS_SECRET}"
+ADDRESS_RECORD: Final = f"/registry/configmaps/{own_addresses.RECORD_KEY}"
 TRANSIENT: Final = (
     *(b"/registry/events/", b"/registry/leases/", b"/registry/masterleases/"),
     *(b"/registry/endpointslices/", b"/registry/services/endpoints/", b"/registry/ipaddresses/"),
@@ -40,6 +41,7 @@ TRANSIENT: Final = (
 )
 """Keys that the cluster writes for itself. A plan does not list them."""
 _WITH_BODY: Final = (NAMESPACES, BINDINGS, VOLUMES, RECOVERY_SECRET, JOIN_TOKENS, NODE_RECORDS)
+_CARRIED_OVER: Final = (USER_TOKENS, BINDINGS, NODE_RECORDS, ADDRESS_RECORD)
 _SYSTEM: Final = f"{NAMESPACES}kube-system"
 _PODS: Final = "/registry/pods/"
 _BUILT_IN_GROUPS: Final = frozenset(kind.group for kind in BUILT_IN)
@@ -104,7 +106,7 @@ def summarize_object(key: str, stored: bytes, clear: bytes | None) -> StoredObje
         uid=str(meta.get("uid", "")),
         is_token=body.get("type") == "kubernetes.io/service-account-token",
         body=body if key.startswith(_WITH_BODY) else {},
-        stored=stored if key.startswith((USER_TOKENS, BINDINGS, NODE_RECORDS)) else b"",
+        stored=stored if key.startswith(_CARRIED_OVER) else b"",
         status=_operator_status(body),
         owners=tuple(each.get("uid", "") for each in meta.get("ownerReferences") or ()),
         claims=_claim_keys(key, body),
