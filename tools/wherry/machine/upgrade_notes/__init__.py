@@ -6,4 +6,5 @@ treated differently. To add one, list it in `catalogue.py`.
     catalogue        the list of those functions, and what a failure of one becomes
     cluster_objects  what such a function gets
     api_reading      reads the objects from this master's API server
+    routes           the routes, Gateways, classes and Services
 """
