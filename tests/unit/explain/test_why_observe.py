@@ -703,7 +703,7 @@ def annotated(name: str = "db", **notes: str) -> Json:
     ("ingresses", "verdict"),
     [
         ([annotated()], "fine Ready"),
-        ([annotated(server_snippet="gzip on;")], "broken Closed"),
+        ([annotated(server_snippet="deny all;")], "broken Closed"),
         ([annotated(proxy_buffering="off")], "hint IgnoredAnnotation"),
         ([annotated(), annotated("a-rival")], "broken Conflict"),
         ([annotated(), annotated("the-loser")], "fine Ready"),

@@ -148,7 +148,12 @@ def _unsupported_annotations(
             else key not in foreign.handled
         )
     }
-    return [_describe_unsupported(key) for key in keys.protecting_keys(unread)]
+    has_login = any(f"{PREFIX}auth-{each}" in meta.annotations for each in ("url", "type"))
+    return [
+        _describe_unsupported(key)
+        for key in keys.protecting_keys(unread)
+        if not (has_login and keys.is_login_switch(key))
+    ]
 
 
 def _describe_unsupported(key: str) -> str:

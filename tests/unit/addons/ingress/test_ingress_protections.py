@@ -40,6 +40,7 @@ PROTECTING = [
     "example.org/ipAllowList",
     "example.org/basic_auth",
     "wherry.io/allowlist",
+    "auth.home.arpa/enabled",
 ]
 HARMLESS = [
     "limit-whitelist",
@@ -64,6 +65,29 @@ def test_keys_are_judged_by_their_words_under_any_prefix():
     assert [key for key in PROTECTING if is_served({key: "x"})] == []
     assert [key for key in PROTECTING if not is_served({key: "false"})] == []
     assert [key for key in HARMLESS if not is_served({key: "x"})] == []
+
+
+def test_a_switch_for_a_login_is_satisfied_by_the_login_that_a_webhook_has_added():
+    assert is_served({"auth.home.arpa/enabled": "true", "auth-url": "http://web/"})
+
+
+@pytest.mark.parametrize(
+    ("snippet", "is_tuning"),
+    [
+        ('more_set_headers "X-Robots-Tag: none; deny all";  # deny all;\ngzip on;', True),
+        ("proxy_set_header Accept-Encoding ''; sub_filter '</a>' '{}';", True),
+        ("error_page 401 = @again; location @again { if ($a) { return 302 /; } }", True),
+        ("gzip on; deny all;", False),
+        ("add_header a b#c; deny all;", False),
+        ("location /metrics { proxy_pass http://elsewhere; }", False),
+        ("location @a { } if ($a) { return 403; }", False),
+        ("proxy_set_header Remote-User '';", False),
+        ("add_header a 'b; deny all;", False),
+        ("gzip on", False),
+    ],
+)
+def test_a_snippet_closes_unless_every_directive_is_known_to_be_tuning(snippet, is_tuning):
+    assert is_served({"configuration-snippet": snippet}) == is_tuning
 
 
 def with_typing_error(text, rng):

@@ -2,6 +2,7 @@
 
 Begin with `keys.py`, which says what asks for a protection.
 
+    snippets         which snippets of nginx only tune
     restriction      what a rule demands of a client, so that two rules can be compared
     unserved         closes the protected paths of objects whose class or Gateway is missing
     guests           keeps other namespaces off a protected host

@@ -42,7 +42,9 @@ class _OwnedHost:
 
     def admits(self, rule: Rule) -> bool:
         action = rule.action
-        if not self.protector or owner_namespace(rule) in self.guests or action.redirect:
+        if not self.protector or owner_namespace(rule) in self.guests:
+            return True
+        if action.redirect or action.status:  # no backend gets the request
             return True
         if action.service and action.service.partition(":")[0] in self.login_services:
             return True

@@ -19,6 +19,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from wherry.addons.ingress import input_validation
+from wherry.addons.ingress.protection.snippets import only_tunes
 
 IGNORE: Final = "wherry.io/ignore-keys"
 """Lists those keys of the same object that protect nothing, in their owner's judgement."""
@@ -58,6 +59,10 @@ _HARMLESS: Final = re.compile(
     r"|.*(load-?balanc\w*|lb|retry|referrer)[-_.]?policy|cors-.*"
 )
 """Names that only tune a protection which another key asks for, or that resemble one."""
+_NGINX_SNIPPET: Final = re.compile(r"nginx\.[a-z.]+/(configuration|server|location)-snippets?")
+_LOGIN_SWITCH: Final = re.compile(
+    r"(o?auth2?|oauth2-proxy|authelia|authentik|sso)\.[^/]*/(enabled?|required|protect(ed)?)"
+)
 _ENTRY_POINTS: Final = re.compile(r"(.*[.-])?entry-?points", re.IGNORECASE)
 PLAIN_ENTRY_POINTS: Final = frozenset({"web", "http"})
 SECURE_ENTRY_POINTS: Final = frozenset({"websecure", "https"})
@@ -81,6 +86,8 @@ def asks_for_protection(key: str, value: str) -> bool:
         return bool(names) and names.isdisjoint(PLAIN_ENTRY_POINTS | SECURE_ENTRY_POINTS)
     if not value:  # a template's variable was not set, and an empty list must not allow all
         return bool(re.search("list|range", key, re.IGNORECASE)) and _names_protection(key)
+    if _NGINX_SNIPPET.fullmatch(key) and only_tunes(value):
+        return False
     is_off = input_validation.is_off(value) or value.lower() in ("none", "disabled")
     return not is_off and _names_protection(key)
 
@@ -88,6 +95,11 @@ def asks_for_protection(key: str, value: str) -> bool:
 def names_entry_points(key: str) -> bool:
     """Tell whether `key` lists the entry points of one of Traefik's routers."""
     return bool(_ENTRY_POINTS.fullmatch(key.rpartition("/")[2]) and _PROXY.search(key))
+
+
+def is_login_switch(key: str) -> bool:
+    """Tell whether `key` is like `auth.home.arpa/enabled`, for which a webhook adds a login."""
+    return bool(_LOGIN_SWITCH.fullmatch(key))
 
 
 def describe_unsupported(keys: list[str], of: str = "") -> str:
@@ -112,6 +124,8 @@ def _names_protection(key: str) -> bool:
     prefix, _, name = key[:320].rpartition("/")
     if _DESCRIBING.fullmatch(prefix) or _HARMLESS.fullmatch(name):
         return False
+    if is_login_switch(key):
+        return True
     is_for_proxy = _PROXY.search(prefix or re.split("[._]", name)[0])
     return any(
         _WORDS.fullmatch(word)
