@@ -36,5 +36,5 @@ def cluster_notes(objects: ClusterObjects, sources: Sequence[NoteSource] = SOURC
 def _unchecked_note(error: Exception) -> str:
     return (
         f"not checked which of the cluster's objects this upgrade closes or moves: {error}; see "
-        "\"Before you upgrade\" in 'wherry docs changelog'"
+        '"Before you upgrade" in the changelog'
     )

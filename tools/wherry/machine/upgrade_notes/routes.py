@@ -23,7 +23,7 @@ from wherry.machine.upgrade_notes.cluster_objects import ClusterObjects
 
 ObjectT = TypeVar("ObjectT", bound=gateway.Object)
 _CLOSING: Final = ("InvalidAnnotation", "ProtectedHost")
-_STAYS: Final = f"to keep it there, annotate %s with {sharing.ANNOTATION}={sharing.SHARED} first"
+_SHARED: Final = f"{sharing.ANNOTATION}={sharing.SHARED}"
 
 
 def pool_notes(objects: ClusterObjects) -> Iterator[str]:
@@ -75,14 +75,15 @@ def _moves(plan: RoutingPlan, cluster: IngressClusterView) -> Iterator[str]:
         if each.was_served and (why := holders.why_own(each)):
             yield (
                 f"this upgrade moves {each.kind.kind} {each.meta.key} from the shared address to "
-                f"one of the pool, or closes it if none is free: {why}; {_STAYS % 'it'}"
+                f"one of the pool, or closes it if none is free: {why}; to choose who stays, first "
+                f"annotate each of those with {_SHARED}"
             )
     for state in plan.gateways:
         meta = state.gateway.metadata
         if state.is_fenced and state.why_own and was_at_shared_address(state.gateway, cluster):
             yield (
                 f"this upgrade closes Gateway {meta.key} at the shared address: its namespace is "
-                f"fenced; {_STAYS % f'namespace {meta.namespace}'}"
+                f"fenced; to keep it, first annotate namespace {meta.namespace} with {_SHARED}"
             )
 
 
