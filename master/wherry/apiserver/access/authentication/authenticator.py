@@ -25,6 +25,7 @@ import orjson
 from wherry.api import kinds
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, UnauthorizedError
+from wherry.api.objects import fence
 from wherry.api.times import parse_time
 from wherry.apiserver.access.authentication.client_certificates import (
     AUTHENTICATED,
@@ -264,6 +265,8 @@ class Authenticator:
             who.secret and not await self._is_token_in_secret(who, token)
         ):
             raise _invalid_token_error(_INVALIDATED)
+        if who.namespace == fence.USERS and has_access_ended(account, self._clock.now()):
+            raise _invalid_token_error(f"the access of user {who.name} has expired")
         if who.bound is None:
             return
         kind = _BOUND[who.bound.kind]
@@ -315,6 +318,12 @@ class Authenticator:
             raise UnauthorizedError(f"a bootstrap token's groups must begin with {BOOTSTRAPPERS}:")
         groups = (BOOTSTRAPPERS, *extra, AUTHENTICATED)
         return User(f"system:bootstrap:{token_id}", groups)
+
+
+def has_access_ended(account: CacheEntry, now: float) -> bool:
+    """Tell whether the time of a user from `wherry user add` is up."""
+    end = fence.access_end(orjson.loads(account.object)["metadata"].get("annotations", {}))
+    return end is not None and now >= end
 
 
 def _service_account_user(who: TokenIdentity) -> User:
