@@ -22,6 +22,11 @@ ALL_PODS: Final = "-"
 ALL_NAMESPACES: Final = "-"
 SECOND: Final = 10**9
 MAX_PATTERN: Final = 4096
+CURRENT_SINCE: Final = "currentSinceNanos"
+"""A parameter from the API server to an agent: the start time in what `kubectl logs` shows too.
+
+`sinceNanos` is then the later time at which the user's right was granted, and holds for the rest.
+"""
 
 
 @dataclass(frozen=True, slots=True)

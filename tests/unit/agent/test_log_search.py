@@ -20,7 +20,7 @@ from wherry.agent.logs.archive import ArchivePolicy, LogArchive
 from wherry.agent.logs.line_matching import MAX_LINE_BYTES, Pattern, Scanner, record_time_ns
 from wherry.agent.logs.pod_metadata import build_pod_filter, pod_log_metadata
 from wherry.agent.logs.retention import ArchivedFile, files_to_remove
-from wherry.agent.logs.search import BLOCK_BYTES, LogSearch
+from wherry.agent.logs.search import BLOCK_BYTES, CurrentLogs, LogSearch
 from wherry.agent.node.eviction.evictor import EvictionPolicy, Evictor
 from wherry.agent.node.eviction.garbage import GarbageCollector, ImageGcPolicy
 from wherry.agent.node.node_and_lease import NodeIdentity
@@ -131,6 +131,21 @@ def test_search_spans_all_namespaces_and_counts_pods_without_matches(node: Node)
         1, frozenset({"main"})
     )
     assert node.search(owner="Pod/c").next_batch().selected == Selected()
+
+
+def test_before_a_grant_only_the_current_files_of_existing_pods_are_searched(node: Node) -> None:
+    gone = make_pod("gone")
+    node.rotate(node.write(A, "rotated"))
+    node.write(A, "current")
+    node.write(B, "deleted, and not archived yet")
+    node.write(gone, "archived")
+    query = LogQuery(since_ns=START * SECOND + node.written)
+    node.write(gone, "archived, after the grant")
+    node.delete(gone)
+    selected = build_pod_filter("shop", START, query)
+    current = CurrentLogs(0, frozenset({A.metadata.uid}))
+    search = LogSearch(node.archive, "n", "shop", selected, query, node, current)
+    assert one_pass(search) == ["current", "archived, after the grant"]
 
 
 @given(steps=st.lists(st.tuples(st.sampled_from("wwwrdks"), st.sampled_from([A, B])), max_size=25))

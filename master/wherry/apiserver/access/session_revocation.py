@@ -1,4 +1,4 @@
-"""Ends the watches, logs and terminals of a user or a node that was removed.
+"""Ends the watches, logs and terminals of a removed user or node, or of a user whose year is over.
 
 In Kubernetes a request that has begun goes on when its ServiceAccount is deleted. Here that holds
 too, except for the accounts of `wherry user add` and those of fenced namespaces, and for nodes.
@@ -10,9 +10,10 @@ from contextlib import suppress
 from typing import Any, Final
 
 from wherry.api import kinds
+from wherry.api.clock import Clock
 from wherry.api.errors import UnauthorizedError, WherryError
 from wherry.api.objects import fence
-from wherry.apiserver.access.authentication.authenticator import ObjectLookup
+from wherry.apiserver.access.authentication.authenticator import ObjectLookup, has_access_ended
 from wherry.apiserver.access.authentication.client_certificates import is_of_node
 from wherry.apiserver.access.authentication.node_membership import NodeMembership
 from wherry.apiserver.verbs import User
@@ -42,7 +43,9 @@ class LongRunningSessions:
                 task.add_done_callback(self._of_nodes.pop)
             self._of_nodes[task] = user
 
-    async def run(self, lookup: ObjectLookup, members: NodeMembership | None = None) -> None:
+    async def run(
+        self, lookup: ObjectLookup, clock: Clock, members: NodeMembership | None = None
+    ) -> None:
         """Cancel the tasks whose account is gone or certificate is revoked, until cancelled."""
         while True:
             await asyncio.sleep(_CHECK_S)
@@ -54,11 +57,11 @@ class LongRunningSessions:
                 gone = {
                     each
                     for each in {*self._tasks.values()}
-                    if await _is_account_deleted(*each, lookup)
+                    if await _is_account_gone(*each, lookup, clock.now())
                 }
                 for task, account in list(self._tasks.items()):
                     if account in gone:
-                        log.info("closing a request of %s: the user was removed", account[0])
+                        log.info("closing a request of %s: its access has ended", account[0])
                         task.cancel()
 
 
@@ -67,7 +70,7 @@ def revocation_of(cancelled: asyncio.CancelledError) -> UnauthorizedError | None
     return next((each for each in cancelled.args if isinstance(each, UnauthorizedError)), None)
 
 
-async def _is_account_deleted(user: str, uid: str, lookup: ObjectLookup) -> bool:
+async def _is_account_gone(user: str, uid: str, lookup: ObjectLookup, now: float) -> bool:
     namespace, _, name = user.removeprefix(_ACCOUNT).partition(":")
     if namespace != fence.USERS:
         found = await lookup.find(BUILT_IN[kinds.NAMESPACE], "", namespace)
@@ -76,5 +79,5 @@ async def _is_account_deleted(user: str, uid: str, lookup: ObjectLookup) -> bool
     for fresh in (False, True):  # the cache may be behind an account that was just created
         account = await lookup.find(BUILT_IN[kinds.SERVICE_ACCOUNT], namespace, name, fresh=fresh)
         if account is not None and account.index.metadata.uid == uid:
-            return False
+            return namespace == fence.USERS and has_access_ended(account, now)
     return True

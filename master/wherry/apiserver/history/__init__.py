@@ -7,6 +7,7 @@ Begin with `recorder.py`, which copies the store's changes into the file, and go
 which answers questions about them. Ordinary API requests never wait for the history (ADR 127).
 
     database        the SQLite file; the only module that speaks SQL
+    grants          finds since when a reader has held a right, before which nothing is shown
     recorded_keys   decides what is recorded
     version_blocks  packs and encrypts the versions of objects
     secret_values   keeps the values of deleted Secrets for a day, for `wherry undo`

@@ -194,6 +194,14 @@ class HistoryTables:
         )
         return self._query_rows(query, key, after, until, limit)
 
+    def latest_changes(self, first: str, end: str, limit: int) -> list[ChangeRow]:
+        """Return the last `limit` changes of the keys in [`first`, `end`)."""
+        query = (
+            "SELECT * FROM changes INDEXED BY by_key WHERE key >= ? AND key < ? "
+            "ORDER BY time DESC LIMIT ?"
+        )
+        return self._query_rows(query, first, end, limit)
+
     def last_version(self, key: str) -> ChangeRow | None:
         """Return the last change of `key` that is no deletion."""
         query = "SELECT * FROM changes WHERE key = ? AND type & 3 != 2 ORDER BY time DESC LIMIT 1"

@@ -5,12 +5,15 @@ predecessor's history. So a request in a namespace sees only rows from the time 
 namespace was first recorded with the uid that it has now (its *floor*). Requests across namespaces
 need a right in all of them, and see everything. So do those for `former` namespaces of a name.
 
+A reader also sees nothing from before the time at which the right was `granted` (`grants.py`). The
+version that an object had at that time is visible, because the reader could have fetched it then.
+
 Callers authorize the request; only `timeline`, which spans all kinds, checks each kind itself.
 """
 
 import asyncio
 import base64
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -19,6 +22,7 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 import orjson
+from msgspec.structs import replace
 
 from wherry.api import kinds
 from wherry.api.errors import (
@@ -81,7 +85,7 @@ class HistoryWindow:
     continue_token: str = ""
 
 
-class _VersionReader:
+class VersionReader:
     """Reads the object versions of history rows, unpacking each block only once.
 
     It is used in the database's thread.
@@ -139,7 +143,13 @@ class HistoryReader:
         since = (state.since or now) / 1e6
         return Span(since, until / 1e6, gaps, problem, max(now, until) / 1e6, trimmed)
 
-    async def snapshot_at(self, time: int, *, former: bool = False) -> "HistorySnapshot":
+    async def catch_up(self) -> None:
+        """Wait until the changes up to now are recorded, or the recorder has failed to."""
+        await self._wait_until_recorded(_NEVER)
+
+    async def snapshot_at(
+        self, time: int, *, former: bool = False, granted: int = 0
+    ) -> "HistorySnapshot":
         """Return a reader for the cluster's objects as of `time`, in Unix microseconds."""
         now = self.recorder.now_microseconds()
         if time > now + _AHEAD_US:
@@ -151,7 +161,7 @@ class HistoryReader:
             why = self.recorder.problem or "the master is catching up"
             so_far = f"ends at {_format_microseconds(state.until)}" if state.until else "is empty"
             raise ServiceUnavailableError(f"the history {so_far}: {why}")
-        return HistorySnapshot(self, min(time, state.until), former=former)
+        return HistorySnapshot(self, min(time, state.until), former=former, granted=granted)
 
     async def resources_of_deleted_crd(self, name: str) -> Sequence[Resource]:
         """Return what the CustomResourceDefinition `name` served in its last recorded version."""
@@ -159,7 +169,7 @@ class HistoryReader:
 
         def read_last_version(tables: HistoryTables) -> bytes:
             row = tables.last_version(key)
-            return _VersionReader(self.recorder, tables)[row][0] if row else b"{}"
+            return VersionReader(self.recorder, tables)[row][0] if row else b"{}"
 
         await self._wait_until_recorded(_NEVER)
         try:
@@ -169,11 +179,12 @@ class HistoryReader:
             return ()
 
     async def object_changes(
-        self, request: ApiRequest, window: HistoryWindow, *, former: bool = False
+        self, request: ApiRequest, window: HistoryWindow, *, former: bool = False, granted: int = 0
     ) -> Changes:
         """Return a page of the recorded changes of the object that `request` names.
 
-        Earlier objects of the same name are included.
+        Earlier objects of the same name are included. The version at the time `granted` appears as
+        one that was found then, without its author.
         """
         resource = request.resource
         stored = BUILT_IN[resource.stored_as] if resource.stored_as else resource
@@ -184,23 +195,34 @@ class HistoryReader:
 
         def read_changes(tables: HistoryTables) -> tuple[list[_RowWithVersions], int]:
             floor = 0 if former else earliest_visible_time(tables, request.namespace, uid)
-            rows = tables.changes_of_key(key, max(after, floor), until, limit)
+            rows = tables.changes_of_key(key, max(after, floor, granted), until, limit)
             steps, end = self._load_versions(tables, rows, lambda _: floor)
+            if after < granted <= until:
+                first = tables.rows_at_time(granted, key, key + "\1", floor=floor)
+                found, _ = self._load_versions(tables, first, lambda _: floor)
+                steps = [*(_as_found_at(each, granted) for each in found), *steps]
             return steps, end or (rows[-1].time if len(rows) == limit else 0)
 
         steps, end = await self.read_transaction(read_changes)
         return await _build_changes_page(steps, end, with_objects=True)
 
     async def timeline(
-        self, namespace: str, window: HistoryWindow, may_list: Callable[[KeyLocation], bool]
+        self,
+        namespace: str,
+        window: HistoryWindow,
+        may_list: Callable[[KeyLocation], bool],
+        granted: Callable[[KeyLocation], Awaitable[int]] | None = None,
     ) -> Changes:
         """Return a page of the changes in `namespace` ("": all) that the user may see.
 
-        `may_list` tells whether the user may list a resource in a namespace.
+        `may_list` tells whether the user may list a resource in a namespace, and `granted` since
+        when.
         """
         after, until, limit = await self._page_bounds(window)
         part = f"/{namespace}/" if namespace else "/"
         uids: dict[KeyLocation, str | None] = {}  # of the allowed places; None: in every namespace
+        since: dict[KeyLocation, int] = {}
+        everywhere_since: dict[KeyLocation, int] = {}
         steps: list[_RowWithVersions] = []
 
         def scan_rows(after: int, tables: HistoryTables) -> list[ChangeRow]:
@@ -224,10 +246,17 @@ class HistoryReader:
                     continue
                 if not namespace and may_list(place._replace(namespace="")):
                     uids[place] = None
+                    # An older right in one namespace says nothing about an earlier one of its name.
+                    kind = place._replace(namespace="")
+                    if kind not in everywhere_since:
+                        everywhere_since[kind] = await granted(kind) if granted else 0
+                    since[place] = everywhere_since[kind]
                 elif may_list(place):
                     uids[place] = self.namespace_uid(place.namespace)
+                    since[place] = await granted(place) if granted else 0
             after = rows[-1].time if len(rows) == limit else 0
-            if allowed := [row for row in rows if locate_key(row.key.encode()) in uids]:
+            places = ((row, locate_key(row.key.encode())) for row in rows)
+            if allowed := [row for row, at in places if at and row.time > since.get(at, _NEVER)]:
                 steps, end = await self.read_transaction(partial(read_visible_rows, allowed))
                 after = end or after
             if steps or not after:
@@ -241,7 +270,7 @@ class HistoryReader:
 
         The second value is the time of the last row if the page's size limit was reached, else 0.
         """
-        versions = _VersionReader(self.recorder, tables)
+        versions = VersionReader(self.recorder, tables)
         steps = []
         ordered = sorted(
             {*rows, *tables.preceding_changes(rows)}, key=lambda row: (row.key, row.time)
@@ -296,7 +325,10 @@ class HistoryReader:
 class HistorySnapshot:
     """Serves `get` and `list` as of a past time, and is a clock that stands at that time."""
 
-    def __init__(self, past: HistoryReader, time: int, *, former: bool = False) -> None:
+    def __init__(
+        self, past: HistoryReader, time: int, *, former: bool = False, granted: int = 0
+    ) -> None:
+        self._granted = granted
         self._past = past
         self._former = former
         self._time = time
@@ -383,8 +415,14 @@ class HistorySnapshot:
         def read_rows(tables: HistoryTables) -> tuple[Sequence[tuple[ChangeRow, bytes]], str]:
             state = tables.load_state()
             _check_time_is_covered(state, time, namespace)
+            if time < self._granted:  # here, because a continue token brings a time of its own
+                raise ExpiredError(
+                    f"the history does not reach back to {_format_microseconds(time)}: yours "
+                    f"begins at {_format_microseconds(self._granted)}, since when you may list "
+                    f"{request.resource.kind.qualified}"
+                )
             floor = 0 if self._former else earliest_visible_time(tables, namespace, uid)
-            versions = _VersionReader(self._past.recorder, tables)
+            versions = VersionReader(self._past.recorder, tables)
             found: list[tuple[ChangeRow, bytes]] = []
             rows = tables.rows_at_time(time, first, end, _STEP_ROWS + 1, floor)
             late = sorted(name for name, since in state.trimmed.items() if since > time)
@@ -418,6 +456,12 @@ def earliest_visible_time(tables: HistoryTables, namespace: str, uid: str) -> in
         return 0
     recorded, time = tables.namespace_uid_and_start(namespace)
     return time if uid in ("", recorded) else _NEVER
+
+
+def _as_found_at(step: _RowWithVersions, time: int) -> _RowWithVersions:
+    """Return a version without what happened before `time`: its author and its predecessor."""
+    row = replace(step.row, time=time, type=FOUND)
+    return _RowWithVersions(row, step.place, (step.version[0], b""), b"")
 
 
 def _history_start_time(state: RecorderState, row: ChangeRow) -> int:

@@ -34,6 +34,7 @@ from wherry.apiserver.aggregation.aggregator import Aggregator
 from wherry.apiserver.audit.event import AuditRecord
 from wherry.apiserver.bodies.decode import decode_object
 from wherry.apiserver.filters import RequestFilters
+from wherry.apiserver.history.grants import GrantTimes
 from wherry.apiserver.metrics import RequestMetrics, resource_labels
 from wherry.apiserver.registry.field_management import with_review_managed_fields
 from wherry.apiserver.rest import protobuf
@@ -121,6 +122,7 @@ class RestHandler:
         admit_connect: Callable[[ApiRequest, str], Awaitable[None]] | None = None,
         aggregator: Aggregator | None = None,
         own: HistoryAndRaftHandler | None = None,
+        grants: GrantTimes | None = None,
     ) -> None:
         """Put the parts of the REST API together.
 
@@ -139,6 +141,7 @@ class RestHandler:
             admit_connect: Admission of exec, attach, port-forward and proxy.
             aggregator: Forwards requests for the APIs of APIServices.
             own: Answers `/history` and `/raft`; by default with 404.
+            grants: Tells from when on a user may read archived logs; by default all of them.
         """
         self._gate = gate
         self._filters = filters or RequestFilters(gate)
@@ -147,7 +150,7 @@ class RestHandler:
         self._history_and_raft = own or HistoryAndRaftHandler(gate, metrics)
         self._documents = documents
         self._objects = ResourceHandler(verbs, clock, metrics, watch_s, self._filters.store_loss)
-        self._streams = PodStreams(verbs, dialer, metrics, gate)
+        self._streams = PodStreams(verbs, dialer, metrics, gate, grants)
         self._proxies = ProxyHandler(verbs, dialer, direct or TcpDialer(), metrics, rng)
         self._reviews = ReviewHandler(gate, clock)
         self._usage = ResourceMetricsApi(verbs, gate, dialer)

@@ -7,6 +7,7 @@
     /history/at/TIME/PATH                what PATH was then      `list` of its kind
     /raft                                the store's members     `get` of this nonResourceURL
 
+A reader's history begins when the right to `list` was granted.
 Below `/history/at/TIME`, discovery answers as it does today, so that kubectl works there.
 With `?former=true`, PATH also reaches earlier namespaces of its name, and needs `list` in all.
 """
@@ -33,6 +34,7 @@ from wherry.apiserver.access.authentication.client_certificates import is_of_nod
 from wherry.apiserver.access.authorization.pod_summary import gets_summaries
 from wherry.apiserver.access.gate import AuthGate, with_field_selector
 from wherry.apiserver.history.database import LATEST
+from wherry.apiserver.history.grants import GrantTimes
 from wherry.apiserver.history.reader import HistoryReader, HistoryWindow
 from wherry.apiserver.history.recorded_keys import KeyLocation
 from wherry.apiserver.metrics import RequestMetrics
@@ -97,6 +99,7 @@ class HistoryAndRaftHandler:
     """Serves `/history` and `/raft` for requests that are already authorized.
 
     `past` is None if the server keeps no history, and `raft` if the store is not Wherry's own.
+    `grants` is needed with `past`.
     """
 
     def __init__(
@@ -105,7 +108,9 @@ class HistoryAndRaftHandler:
         metrics: RequestMetrics,
         past: HistoryReader | None = None,
         raft: Callable[[], Awaitable[Raft]] | None = None,
+        grants: GrantTimes | None = None,
     ) -> None:
+        self._grants = grants
         self._gate = gate
         self._metrics = metrics
         self._past = past
@@ -126,27 +131,38 @@ class HistoryAndRaftHandler:
             return _json_response(await self._raft_status(parts))
         if is_of_node(user) or gets_summaries(user):  # a pod of that name has run elsewhere
             raise ForbiddenError("forbidden: a node may not read the history")
-        if (past := self._past) is None:
+        if (past := self._past) is None or (grants := self._grants) is None:
             raise NotFoundError("this API server keeps no history: see --history-max-age")
         if len(parts) == 1:
             span = await past.recorded_span()
             pods = (KeyLocation("", "", "pods", name) for name in span.trimmed)
             own = {p.namespace: span.trimmed[p.namespace] for p in pods if self._may_list(user, p)}
             return _json_response(replace(span, trimmed=own))
+        await grants.catch_up(user)
         if target.open:
             allowed = partial(self._may_list, user)
             return _json_response(
-                await past.timeline(query.text("namespace"), _parse_window(query), allowed)
+                await past.timeline(
+                    query.text("namespace"),
+                    _parse_window(query),
+                    allowed,
+                    lambda place: grants.since(user, _listing(place)),
+                )
             )
         request = await _build_history_request(past, target, user)
         former = query.flag(FORMER)
+        granted = await grants.since(user, target.asked)
         if parts[1] == "changes":
             if not request.name:
                 raise BadRequestError(f"name an object, or ask {HISTORY}/changes?namespace=NAME")
             return _json_response(
-                await past.object_changes(request, _parse_window(query), former=former)
+                await past.object_changes(
+                    request, _parse_window(query), former=former, granted=granted
+                )
             )
-        moment = await past.snapshot_at(_parse_microseconds(parts[2]), former=former)
+        moment = await past.snapshot_at(
+            _parse_microseconds(parts[2]), former=former, granted=granted
+        )
         verbs = VersionConvertingVerbs(cast("Verbs", moment), clock=moment)
         objects = ResourceHandler(verbs, moment, self._metrics, lambda: None, StoreLoss())
         reply = await objects.perform(request, http, query)
@@ -163,8 +179,11 @@ class HistoryAndRaftHandler:
             raise ServiceUnavailableError(str(error), retry_after_s=1) from error
 
     def _may_list(self, user: User, place: KeyLocation) -> bool:
-        asked = RequestAttributes("list", place.group, "", place.plural, namespace=place.namespace)
-        return self._gate.authorize(user, asked).allowed
+        return self._gate.authorize(user, _listing(place)).allowed
+
+
+def _listing(place: KeyLocation) -> RequestAttributes:
+    return RequestAttributes("list", place.group, "", place.plural, namespace=place.namespace)
 
 
 async def _build_history_request(

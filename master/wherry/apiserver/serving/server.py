@@ -29,6 +29,7 @@ from wherry.apiserver.aggregation.front_proxy import FrontProxyFlags
 from wherry.apiserver.audit.log import AuditLog
 from wherry.apiserver.filters import RequestFilters
 from wherry.apiserver.flowcontrol.control import FlowControl
+from wherry.apiserver.history.grants import GrantTimes
 from wherry.apiserver.history.reader import HistoryReader
 from wherry.apiserver.history.recorder import HistoryRecorder
 from wherry.apiserver.metrics import GaugeCollector, RequestMetrics
@@ -199,6 +200,8 @@ class ApiServer:
         registry.outbound.set_agent_dialer(dialer)
         self._flows, limits = _build_flow_control(config, registry, clock)
         self._filters = filters = RequestFilters(gate, audit, self._flows)
+        past = HistoryReader(recorder, registry) if recorder else None
+        grants = GrantTimes(gate, registry, past, clock)
         handler = RestHandler(
             intercept(verbs),
             gate,
@@ -211,9 +214,8 @@ class ApiServer:
             filters=filters,
             admit_connect=registry.admit_connect,
             aggregator=self._aggregator,
-            own=HistoryAndRaftHandler(
-                gate, metrics, HistoryReader(recorder, registry) if recorder else None, raft
-            ),
+            own=HistoryAndRaftHandler(gate, metrics, past, raft, grants),
+            grants=grants,
             rng=rng,
         )
         self._tls = _rest_tls_context(config.tls, config.tls_min_version)
@@ -303,7 +305,7 @@ class ApiServer:
                 background.create_task(self._evict_deleted_kinds()),
                 background.create_task(self._aggregator.run()),
                 background.create_task(
-                    self._filters.sessions.run(self._registry, self._registry.members)
+                    self._filters.sessions.run(self._registry, self._clock, self._registry.members)
                 ),
                 background.create_task(TlsContextReloader(self._tls, self._config.tls).run()),
             ]

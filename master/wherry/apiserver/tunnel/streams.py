@@ -6,13 +6,15 @@ from contextlib import aclosing, suppress
 from urllib.parse import quote, urlencode
 
 import orjson
+from msgspec.structs import replace
 
 from wherry.api import kinds
 from wherry.api.errors import BadGatewayError, BadRequestError, NotFoundError
-from wherry.api.log_search import ALL_NAMESPACES, ALL_PODS, LogQuery
+from wherry.api.log_search import ALL_NAMESPACES, ALL_PODS, CURRENT_SINCE, LogQuery
 from wherry.api.objects import Decoder, ObjectMeta, View
 from wherry.api.objects.pod_network import CONNECT, SOCKETS, WRITTEN
 from wherry.apiserver.access.gate import AuthGate, require_authorized
+from wherry.apiserver.history.grants import GrantTimes
 from wherry.apiserver.metrics import RequestMetrics
 from wherry.apiserver.tunnel.agent_dialer import (
     AgentAddress,
@@ -75,8 +77,14 @@ class PodStreams:
     """Serves the pod subresources `log`, `exec`, `attach` and `portforward` through the agents."""
 
     def __init__(
-        self, verbs: Verbs, dialer: Dialer, metrics: RequestMetrics, gate: AuthGate
+        self,
+        verbs: Verbs,
+        dialer: Dialer,
+        metrics: RequestMetrics,
+        gate: AuthGate,
+        grants: GrantTimes | None = None,
     ) -> None:
+        self._grants = grants
         self._gate = gate
         self._verbs = verbs
         self._dialer = dialer
@@ -117,6 +125,14 @@ class PodStreams:
         check_path_segment("node", node)
         created = _EPOCH if namespace is None else namespace.creation_timestamp or ""
         parameters = asked.parameters() | {"node": node, "namespaceCreated": created}
+        if self._grants is not None:
+            right = _ALL_LOGS if namespace is None else replace(_ALL_LOGS, namespace=namespace.name)
+            await self._grants.catch_up(request.user)
+            granted_ns = 1000 * await self._grants.since(
+                request.user, replace(right, name=ALL_PODS)
+            )
+            if granted_ns > asked.since_ns:
+                parameters |= {"sinceNanos": str(granted_ns), CURRENT_SINCE: str(asked.since_ns)}
         path = "/logSearch" if everywhere else f"/logSearch/{quote(request.namespace, safe='')}"
         target = f"{path}?{urlencode(parameters)}"
         address = await self._agent_address(node, request.user)

@@ -42,6 +42,14 @@ _Files = list[tuple[Segment, LiveFile | None]]
 _Blocks = Generator[tuple[int, list[Found]], None, None]
 
 
+@dataclass(frozen=True, slots=True)
+class CurrentLogs:
+    """A start time of their own for the unrotated log files of the pods with these uids."""
+
+    since_ns: int = 0
+    uids: frozenset[str] = frozenset()
+
+
 @dataclass(slots=True)
 class _ContainerRunProgress:
     """One run of a container in a log search, with the offset read so far in each log file."""
@@ -76,7 +84,9 @@ class LogSearch:
         selected: Callable[[PodLogMetadata], bool],
         query: LogQuery,
         clock: Clock,
+        current: CurrentLogs | None = None,
     ) -> None:
+        self._current = current or CurrentLogs()
         self._archive = archive
         self._node = node
         self._prefix = "" if namespace == ALL_NAMESPACES else f"{namespace}_"
@@ -139,7 +149,7 @@ class LogSearch:
                 heapq.heapreplace(readers, (position, number, pod, segment, reader))
             source = (self._node, pod.name, pod.uid, segment.container, segment.attempt)
             for at, stream, text in found:
-                if self._query.since_ns <= at < self._until_ns:
+                if at < self._until_ns:
                     texts = stream.decode(errors="replace"), text.decode(errors="replace")
                     line = LogLine(at, *source, *texts, pod.namespace)
                     heapq.heappush(waiting, (at, next(order), line))
@@ -195,29 +205,39 @@ class LogSearch:
                 for key in attempts
             }
             for key, own in attempts.items():
-                yield pod, own, self._scan_run_logs(state.attempts[key], own, live, archived)
+                yield pod, own, self._scan_run_logs(pod, state.attempts[key], own, live, archived)
 
     def _scan_run_logs(
-        self, attempt: _ContainerRunProgress, files: _Files, live: Path, archived: Path
+        self,
+        pod: PodLogMetadata,
+        attempt: _ContainerRunProgress,
+        files: _Files,
+        live: Path,
+        archived: Path,
     ) -> _Blocks:
         """Yield (latest timestamp in ns, matching lines) for each unread block of a run's logs."""
         attempt.offsets = {segment: attempt.offsets.get(segment, 0) for segment, _ in files}
         position = 0
+        since_ns = self._query.since_ns
         for segment, file in files:
             path = file.path if file else archived / segment.archive_name
+            is_current = path.suffix == ".log" and pod.uid in self._current.uids
+            since_ns = self._current.since_ns if is_current else self._query.since_ns
             if segment.first_ns >= self._until_ns or self._is_older_than_query(path):
                 continue
             try:
                 for block in _read_unread_blocks(attempt.offsets, segment, file, live, archived):
                     last = record_time_ns(block, block.rfind(b"\n", 0, -1) + 1)
                     position = max(position, last)
-                    wanted = not 0 < last < self._query.since_ns
-                    yield position, attempt.scanner.scan(block) if wanted else []
+                    wanted = not 0 < last < since_ns
+                    found = attempt.scanner.scan(block) if wanted else []
+                    yield position, [line for line in found if line[0] >= since_ns]
             except (OSError, EOFError, zlib.error) as error:
                 attempt.offsets[segment] = _ALL
                 self._problems.append(f"cannot read {path}: {error}")
         if not self._query.follow or not any(file for _, file in files):
-            yield position, attempt.scanner.flush_partial_lines()
+            found = attempt.scanner.flush_partial_lines()
+            yield position, [line for line in found if line[0] >= since_ns]
 
     def _is_older_than_query(self, path: Path) -> bool:
         """Tell whether a log file was last written before the query's `since_ns`.

@@ -3,12 +3,13 @@
 `GET /logSearch` searches all namespaces.
 
 The parameters and the answer are those of `wherry.api.log_search`. The API server has authorized
-the user, and adds `namespaceCreated`.
+the user, and adds `namespaceCreated` and perhaps `currentSinceNanos`.
 """
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
+from dataclasses import replace
 from typing import Final
 
 import msgspec
@@ -16,13 +17,13 @@ import msgspec
 from wherry.agent.logs.archive import LogArchive
 from wherry.agent.logs.line_matching import Pattern, record_time_ns
 from wherry.agent.logs.pod_metadata import PodLogMetadata, build_pod_filter, pod_log_metadata
-from wherry.agent.logs.search import LogSearch
+from wherry.agent.logs.search import CurrentLogs, LogSearch
 from wherry.agent.node.agent import Agent
 from wherry.agent.runtime.interface import ContainerState
 from wherry.agent.runtime.logs import LogOptions
 from wherry.api.clock import Clock
 from wherry.api.errors import BadRequestError
-from wherry.api.log_search import SECOND, Batch, LogLine, LogQuery, Selected
+from wherry.api.log_search import CURRENT_SINCE, SECOND, Batch, LogLine, LogQuery, Selected
 from wherry.api.times import parse_time
 from wherry.http import StreamingResponse
 
@@ -54,11 +55,19 @@ class LogSearchHandler:
             selected = build_pod_filter(namespace, parse_time(text("namespaceCreated")), query)
         except ValueError as error:
             raise BadRequestError(f"invalid namespaceCreated: {error}") from error
+        try:
+            since_ns = int(text(CURRENT_SINCE) or query.since_ns)
+        except ValueError as error:
+            raise BadRequestError(f"invalid {CURRENT_SINCE}: {error}") from error
         if self._archive is None:
+            query = replace(query, since_ns=since_ns)  # a hollow node keeps only current logs
             batches = self._hollow_batches(agent, selected, query, Pattern(query.pattern))
         else:
+            current = CurrentLogs(since_ns, frozenset(pod.metadata.uid for pod in agent.pods()))
             batches = self._batches_from_thread(
-                LogSearch(self._archive, agent.name, namespace, selected, query, self._clock)
+                LogSearch(
+                    self._archive, agent.name, namespace, selected, query, self._clock, current
+                )
             )
         return StreamingResponse(self._encode(batches, follow=query.follow))
 

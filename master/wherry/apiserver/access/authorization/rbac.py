@@ -17,14 +17,16 @@ from wherry.apiserver.access.authorization.rule import PolicyRule, parse_role_ru
 from wherry.apiserver.access.gate import AuthorizationDecision
 from wherry.apiserver.verbs import RequestAttributes, User
 
-_Key = tuple[str, str]
+RoleKey = tuple[str, str]
 """Namespace and name; a ClusterRole and a ClusterRoleBinding have the namespace ""."""
-_Subject = tuple[str, str, str]
+Subject = tuple[str, str, str]
 """The binding's namespace, User or Group, and a name."""
 
 
-class _Grant(NamedTuple):
-    role: _Key
+class Grant(NamedTuple):
+    """The role that a binding gives to one subject, and the decision that names the binding."""
+
+    role: RoleKey
     decision: AuthorizationDecision
 
 
@@ -37,8 +39,8 @@ class RbacAuthorizer:
     """The roles and bindings of a cluster, indexed by subject."""
 
     def __init__(self) -> None:
-        self._roles: dict[_Key, tuple[PolicyRule, ...]] = {}
-        self._grants: dict[_Subject, dict[str, _Grant]] = {}
+        self._roles: dict[RoleKey, tuple[PolicyRule, ...]] = {}
+        self._grants: dict[Subject, dict[str, Grant]] = {}
         """The granted roles, by subject and then by the name of the binding."""
         self._answers = DecisionCache(self._compute_decisions)
 
@@ -48,7 +50,7 @@ class RbacAuthorizer:
         if "roleRef" not in obj:
             self._roles[_object_key(obj)] = parse_role_rules(obj)
             return
-        for subject, grant in _grants_by_subject(obj).items():
+        for subject, grant in grants_by_subject(obj).items():
             self._grants.setdefault(subject, {})[obj["metadata"]["name"]] = grant
 
     def remove(self, obj: Object) -> None:
@@ -57,7 +59,7 @@ class RbacAuthorizer:
         if "roleRef" not in obj:
             del self._roles[_object_key(obj)]
             return
-        for subject in _grants_by_subject(obj):
+        for subject in grants_by_subject(obj):
             del self._grants[subject][obj["metadata"]["name"]]
             if not self._grants[subject]:
                 del self._grants[subject]
@@ -80,7 +82,7 @@ class RbacAuthorizer:
 
     def _compute_decisions(self, user: User, attributes: RequestAttributes) -> _DecisionsByName:
         by_name: dict[str, AuthorizationDecision] = {}
-        missing: set[_Key] = set()
+        missing: set[RoleKey] = set()
         for role, decision in self._grants_for_user(user, attributes.namespace):
             if role not in self._roles:
                 missing.add(role)
@@ -94,18 +96,19 @@ class RbacAuthorizer:
             by_name, AuthorizationDecision(allowed=False, reason=_missing_roles_message(missing))
         )
 
-    def _grants_for_user(self, user: User, namespace: str) -> Iterator[_Grant]:
+    def _grants_for_user(self, user: User, namespace: str) -> Iterator[Grant]:
         subjects = [("User", user.name), *(("Group", group) for group in user.groups)]
         for scope in ("", namespace) if namespace else ("",):
             for kind, name in subjects:
                 yield from self._grants.get((scope, kind, name), {}).values()
 
 
-def _object_key(obj: Object) -> _Key:
+def _object_key(obj: Object) -> RoleKey:
     return obj["metadata"].get("namespace", ""), obj["metadata"]["name"]
 
 
-def _grants_by_subject(binding: Object) -> dict[_Subject, _Grant]:
+def grants_by_subject(binding: Object) -> dict[Subject, Grant]:
+    """Return what a RoleBinding or ClusterRoleBinding gives to each of its subjects."""
     namespace, name = _object_key(binding)
     ref = binding["roleRef"]
     role = (namespace if ref["kind"] == "Role" else "", ref["name"])
@@ -122,11 +125,11 @@ def _grants_by_subject(binding: Object) -> dict[_Subject, _Grant]:
         decision = AuthorizationDecision(
             allowed=True, reason=f'{reason} to {subject["kind"]} "{shown}"'
         )
-        grants[namespace, kind, who] = _Grant(role, decision)
+        grants[namespace, kind, who] = Grant(role, decision)
     return grants
 
 
-def _missing_roles_message(roles: set[_Key]) -> str:
+def _missing_roles_message(roles: set[RoleKey]) -> str:
     each = [
         f'{"role" if namespace else "clusterrole"}.rbac.authorization.k8s.io "{name}" not found'
         for namespace, name in sorted(roles)
