@@ -16,8 +16,14 @@ from support.clients.stack import path_with_compose
 from support.clusters.hollow import first_port, lasting_cluster
 from support.clusters.kit import deployment, named
 from support.waiting import until
+from wherry.api.duration import DAY_S
 from wherry.api.errors import ForbiddenError, UnauthorizedError
+from wherry.api.times import format_time, parse_time
+from wherry.client.clock import SystemClock
 from wherry.testing.client import Client
+
+EXPIRES = "wherry.io/expires"
+USERS = {"namespace": "wherry-users"}
 
 
 @pytest.fixture(scope="module")
@@ -136,6 +142,38 @@ def test_status_names_a_user_without_a_fence_until_that_is_chosen(add, admin, cl
     assert (found.returncode, "lee can take over every node" in found.stdout) == (2, True)
     add("lee", "-n", "lee", "--unfenced").close()
     assert "lee can" not in status().stdout
+
+
+def test_access_lasts_a_year_is_warned_of_and_renewed(add, admin, cluster, user):
+    def end_in(days):
+        stamp = None if days is None else format_time(SystemClock().now() + days * DAY_S)
+        admin.patch("serviceaccount/may", {"metadata": {"annotations": {EXPIRES: stamp}}}, **USERS)
+
+    def days_left():
+        stamp = admin.get("serviceaccount/may", **USERS)["metadata"]["annotations"].get(EXPIRES)
+        return stamp and round((parse_time(stamp) - SystemClock().now()) / DAY_S)
+
+    def works():
+        with suppress(UnauthorizedError):
+            return may.get("pods") == []
+        return False
+
+    with add("may", "-n", "may") as may:
+        assert days_left() == 365
+        end_in(29)
+        status = forks.run([*forks.WHERRY, "status", f"--data-dir={cluster.kubeconfig.parent}"])
+        assert "wherry user renew may" in " ".join(status.stdout.split())
+        watch = watching(cluster, token_of(may), "may")
+        end_in(-1)
+        until(lambda: not works() and not watch.is_alive())
+        assert "lasts until" in user("renew", "may").stdout
+        until(works)
+        assert days_left() == 365
+
+        end_in(None)  # as a user of release 0.6.0
+        add("may", "-n", "may").close()
+        assert "does not expire" in user("renew", "may").stdout
+        assert days_left() is None
 
 
 def test_file_that_gets_the_kubeconfig_is_private(cluster, tmp_path):

@@ -18,6 +18,7 @@ import click
 import orjson
 
 from wherry.api import Json, kinds
+from wherry.api.duration import DAY_S
 from wherry.api.errors import (
     AlreadyExistsError,
     ConfigError,
@@ -28,6 +29,7 @@ from wherry.api.errors import (
 )
 from wherry.api.kinds import Kind
 from wherry.api.objects import fence
+from wherry.api.times import format_time
 from wherry.api.yaml_text import encode_all
 from wherry.cli.cluster_access_flags import ClusterAccessFlags
 from wherry.cli.secret_output import echo_secret
@@ -46,6 +48,7 @@ _GIVEN: Final = "wherry.io/edited-namespaces"
 _TOKEN: Final = "kubernetes.io/service-account-token"  # noqa: S105  # a type of Secret
 _NAME: Final = re.compile(r"[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?")
 _NAMESPACE: Final = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
+_ACCESS_S: Final = 365 * DAY_S
 _WAIT_S: Final = 120.0
 _LAG_S: Final = 5.0
 """A token that gets 401 for so long is dead, and not just unknown to an API server's cache."""
@@ -100,14 +103,25 @@ def add(
 ) -> None:
     """Give NAME a role in a namespace, and print the user's kubeconfig.
 
-    For a user who exists, it adds the namespace or changes the role, and prints the same token. A
-    token that no longer works is replaced.
+    The access lasts a year. For a user who exists, it adds the namespace or changes the role, and
+    prints the same token. A token that no longer works is replaced.
     """
     config = access.load_config()
     token = asyncio.run(_add_user(config, name, namespace, role, unfenced=unfenced))
     echo_secret(_format_kubeconfig(config, server, name, namespace, token), nl=False)
     if not server and re.match(r"https://(127\.|localhost|\[::1\])", config.server):
         _print_note(f"{config.server} works only on this machine; --server names another address")
+
+
+@command.command("renew")
+def renew(
+    *, name: Annotated[str, Argument(callback=_validate_name)], access: ClusterAccessFlags
+) -> None:
+    """Let the access of NAME last a year from now, also if it has ended.
+
+    The user's kubeconfig stays the same.
+    """
+    click.echo(access.run_with_api(lambda api: _renew_user(api, name)))
 
 
 @command.command("list")
@@ -117,7 +131,9 @@ def list_users(*, output: Output = "text", access: ClusterAccessFlags) -> None:
     if not rows and output == "text":
         _print_note("There are no users: 'wherry user add' creates one")
         return
-    print_table([("USER", "NAMESPACE", "ROLE", "FENCED", "BINDING"), *rows], output, gap=2)
+    print_table(
+        [("USER", "NAMESPACE", "ROLE", "FENCED", "BINDING", "EXPIRES"), *rows], output, gap=2
+    )
 
 
 @command.command("remove")
@@ -235,14 +251,37 @@ async def _wait_for_quota(api: RestApi, namespace: str) -> None:
 async def _ensure_service_account(
     api: RestApi, name: str, edited: str, trusted_in: set[str]
 ) -> None:
-    await _create_if_missing(
-        api, kinds.SERVICE_ACCOUNT, {"metadata": _user_object_metadata(name, name)}, fence.USERS
-    )
+    end = _new_access_end()
+    new = _user_object_metadata(name, name) | {"annotations": {fence.EXPIRES: end}}
+    await _create_if_missing(api, kinds.SERVICE_ACCOUNT, {"metadata": new}, fence.USERS)
     account = await _get_or_empty(api, kinds.SERVICE_ACCOUNT, name, fence.USERS)
     given = ",".join(sorted({*_granted_namespaces(account), edited} - {""}))
     annotations = {_GIVEN: given, fence.UNFENCED: ",".join(sorted(trusted_in)) or None}
+    if _access_end(account) is not None:  # the users of release 0.6.0 and earlier keep theirs
+        annotations[fence.EXPIRES] = end
     meta = {"labels": {fence.USER_LABEL: name}, "annotations": annotations}
     await api.patch(kinds.SERVICE_ACCOUNT, name, orjson.dumps({"metadata": meta}), fence.USERS)
+
+
+async def _renew_user(api: RestApi, name: str) -> str:
+    """Move the end of the user's access; return the sentence that says so."""
+    account = await _get_or_empty(api, kinds.SERVICE_ACCOUNT, name, fence.USERS)
+    if not account:
+        raise ConfigError(f"there is no user {name}: 'wherry user list' shows the users")
+    if _access_end(account) is None:
+        return f"the access of user {name} does not expire"
+    end = _new_access_end()
+    patch = {"metadata": {"annotations": {fence.EXPIRES: end}}}
+    await api.patch(kinds.SERVICE_ACCOUNT, name, orjson.dumps(patch), fence.USERS)
+    return f"the access of user {name} lasts until {end}"
+
+
+def _new_access_end() -> str:
+    return format_time(SystemClock().now() + _ACCESS_S)
+
+
+def _access_end(account: Json) -> float | None:
+    return fence.access_end(account["metadata"].get("annotations", {}))
 
 
 async def _ensure_role_binding(api: RestApi, name: str, namespace: str, role: str) -> None:
@@ -296,16 +335,19 @@ async def _user_table_rows(api: RestApi) -> list[tuple[str, ...]]:
     fenced = await _list_objects(api, kinds.NAMESPACE, labels=f"{fence.LABEL}=true")
     is_fenced = {each["metadata"]["name"] for each in fenced}
     rows: list[tuple[str, ...]] = []
-    for name in (each["metadata"]["name"] for each in accounts):
+    for account in accounts:
+        name = account["metadata"]["name"]
+        end = _access_end(account)
+        expires = "never" if end is None else format_time(end).partition("T")[0]
         own = [each for each in bindings if _binding_names_user(each, name)]
         for binding in own:
             meta = binding["metadata"]
             role = printable_line(binding["roleRef"]["name"])
             namespace = meta.get("namespace", "(all)")
             fence_state = "yes" if namespace in is_fenced else "no"
-            rows.append((name, namespace, role, fence_state, printable_line(meta["name"])))
+            rows.append((name, namespace, role, fence_state, printable_line(meta["name"]), expires))
         if not own:
-            rows.append((name, "(none)", "", "", ""))
+            rows.append((name, "(none)", "", "", "", expires))
     return rows
 
 

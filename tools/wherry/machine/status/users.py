@@ -1,4 +1,4 @@
-"""The rows of `wherry status` for users who could take over a node from their namespace."""
+"""The rows of `wherry status` for users whose access ends, or who could take over a node."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -7,13 +7,17 @@ from typing import Final
 import orjson
 
 from wherry.api import Json, kinds
+from wherry.api.duration import DAY_S
 from wherry.api.errors import WherryError
 from wherry.api.objects import fence
+from wherry.api.times import format_time
 from wherry.client.api import Api
+from wherry.client.clock import SystemClock
 from wherry.machine.shared.settings_config_map import call_api_server
 from wherry.machine.status.rows import Severity, StatusRow
 
 _WRITING_ROLES: Final = ("edit", "admin", "cluster-admin")
+_WARN_S: Final = 30 * DAY_S
 
 
 async def fetch_user_rows(directory: Path, server: str) -> list[StatusRow]:
@@ -25,8 +29,9 @@ async def fetch_user_rows(directory: Path, server: str) -> list[StatusRow]:
             return []
         bindings = await api.list(kinds.ROLE_BINDING)
         namespaces = await api.list(kinds.NAMESPACE)
-        return unfenced_user_rows(
-            [orjson.loads(raw) for raw in accounts.items],
+        users = [orjson.loads(raw) for raw in accounts.items]
+        return expiring_user_rows(users, SystemClock().now()) + unfenced_user_rows(
+            users,
             [orjson.loads(raw) for raw in bindings.items],
             [orjson.loads(raw) for raw in namespaces.items],
         )
@@ -35,6 +40,22 @@ async def fetch_user_rows(directory: Path, server: str) -> list[StatusRow]:
         return await call_api_server(directory, server, read_rows)
     except WherryError:
         return []
+
+
+def expiring_user_rows(accounts: Sequence[Json], now: float) -> list[StatusRow]:
+    """Name each user whose access ends within 30 days, or has ended."""
+    rows = []
+    for meta in (each["metadata"] for each in accounts):
+        end = fence.access_end(meta.get("annotations", {}))
+        if end is not None and end - now <= _WARN_S:
+            user = meta["name"]
+            day = format_time(end).partition("T")[0]
+            text = (
+                f"the access of {user} {'ends' if end > now else 'ended'} on {day}: run 'wherry "
+                f"user renew {user}' for another year, or 'wherry user remove {user}'"
+            )
+            rows.append(StatusRow("users", Severity.WARNING, text))
+    return rows
 
 
 def unfenced_user_rows(
