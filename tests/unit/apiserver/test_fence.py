@@ -12,6 +12,7 @@ from wherry.api.gateway import GRPC_ROUTE, HTTP_ROUTE, TLS_ROUTE
 from wherry.api.objects import fence
 from wherry.apiserver.admission.config import AdmissionConfig
 from wherry.apiserver.registry.config import RegistryConfig
+from wherry.client.api import PatchType
 from wherry.pki.reserved import NAMES_CONFIG_MAP
 
 CRITICAL = "system-node-critical"
@@ -65,6 +66,10 @@ async def prepare(w: World):
         (pod(priorityClassName=CRITICAL), "Remove spec.priorityClassName"),
         (pod(containers=[listening(0, 101)]), "100 named ports"),
         (pod(containers=[listening(n, 1) for n in range(5)]), "4 of one name"),
+        (
+            pod(volumes=[{"name": "v", "nfs": {"server": "nas", "path": "/"}}]),
+            r"volume v \(nfs\) is not allowed",
+        ),
         (pod(affinity=REPELS), "spec.affinity"),
         (service("192.0.2.9"), "spec.externalIPs is not allowed"),
         (
@@ -86,6 +91,36 @@ def test_fence_restrictions_apply_only_to_fenced_namespaces(what, why):
         await create(w, "default", what)
         await change(w, kinds.NAMESPACE, "default", "", metadata={"labels": {fence.LABEL: "true"}})
         await change(w, what[0], "x", "default", metadata={"labels": {"still": "editable"}})
+
+    in_world(story)
+
+
+def test_new_containers_of_a_fenced_namespace_drop_net_raw():
+    def dropping(name, *capabilities):
+        context = {"securityContext": {"capabilities": {"drop": list(capabilities)}}}
+        return {"name": name, "image": "i", **(context if capabilities else {})}
+
+    async def dropped(w: World, namespace):
+        spec = orjson.loads(await w.api.get(kinds.POD, "x", namespace))["spec"]
+        lists = ("initContainers", "containers", "ephemeralContainers")
+        contexts = (c.get("securityContext", {}) for each in lists for c in spec.get(each, ()))
+        return [each.get("capabilities", {}).get("drop") for each in contexts]
+
+    async def story(w: World) -> None:
+        await prepare(w)
+        containers = [dropping("a", "KILL"), dropping("b", "ALL")]
+        for namespace in ("ann", "bob"):
+            await create(w, namespace, pod(initContainers=[dropping("i")], containers=containers))
+        await change(w, kinds.NAMESPACE, "bob", "", metadata={"labels": {fence.LABEL: "true"}})
+        await asyncio.sleep(2)
+        debug = orjson.dumps({"spec": {"ephemeralContainers": [dropping("debug")]}})
+        again = orjson.dumps({"spec": {"containers": containers}})
+        for namespace in ("ann", "bob"):
+            how = {"patch_type": PatchType.STRATEGIC}
+            await w.api.patch(kinds.POD, "x", debug, namespace, subresource="ephemeralcontainers")
+            await w.api.patch(kinds.POD, "x", again, namespace, **how)
+        assert await dropped(w, "ann") == [["NET_RAW"], ["KILL", "NET_RAW"], ["ALL"], ["NET_RAW"]]
+        assert await dropped(w, "bob") == [None, ["KILL"], ["ALL"], ["NET_RAW"]]
 
     in_world(story)
 

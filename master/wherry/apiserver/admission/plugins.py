@@ -19,7 +19,7 @@ from wherry.apiserver.admission.builtin.external_ips import (
 )
 from wherry.apiserver.admission.builtin.k3s_setting_warnings import NoEffectWarnings
 from wherry.apiserver.admission.builtin.limits import LimitRanger
-from wherry.apiserver.admission.builtin.namespace_fence import NamespaceFence
+from wherry.apiserver.admission.builtin.namespace_fence import FencedPods, NamespaceFence
 from wherry.apiserver.admission.builtin.namespace_lifecycle import NamespaceLifecycle
 from wherry.apiserver.admission.builtin.node_restriction import NodeRestriction
 from wherry.apiserver.admission.builtin.object_size_limits import ObjectBounds
@@ -121,6 +121,7 @@ ROWS: Final = (
     PluginRegistration("PodTopologyLabels", lambda _: defaulting_plugins.PodTopologyLabels()),
     PluginRegistration("PodResizeValidator", lambda _: PodResizeValidator()),
     PluginRegistration("NamespaceFence", lambda _: NamespaceFence(), "always"),
+    PluginRegistration("FencedPods", lambda _: FencedPods(), "always"),
     PluginRegistration("ClusterPorts", lambda _: ClusterPortProtection(), "always"),
     PluginRegistration("MutatingAdmissionPolicy", lambda _: MutatingAdmissionPolicy()),
     PluginRegistration(

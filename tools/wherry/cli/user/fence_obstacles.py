@@ -11,6 +11,7 @@ from typing import Final
 from wherry.api import Json, kinds
 from wherry.api.kinds import Kind
 from wherry.api.quantity import parse_quantity
+from wherry.apiserver.admission.pod_security.fenced_pods import direct_volumes
 from wherry.apiserver.admission.pod_security.levels import SecurityStandard
 from wherry.apiserver.admission.pod_security.pod_fields import get_nested
 from wherry.controllers.policy.fenced_namespace_quota import CONTAINER_DEFAULTS, HARD_LIMITS
@@ -55,6 +56,8 @@ def _unfit_pods(objects: Mapping[Kind, Sequence[Json]]) -> Iterator[str]:
                 continue
             pod = get_nested(each, *path)
             reasons = list(SecurityStandard("baseline").find_violations(pod))
+            if not reasons:  # `baseline` has named a hostPath already
+                reasons += (f"volume {volume}" for volume in direct_volumes(pod["spec"]))
             if (priority := pod["spec"].get("priorityClassName")) in SYSTEM_CLASSES:
                 reasons.append(priority)
             if reasons:

@@ -22,6 +22,7 @@ from wherry.apiserver.admission.builtin.external_ips import added_external_ips
 from wherry.apiserver.admission.builtin.object_size_limits import count_service_rules
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
 from wherry.apiserver.admission.object_reader import AdmissionView
+from wherry.apiserver.admission.pod_security import fenced_pods
 from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.priority_runtime_class import SYSTEM_CLASSES
@@ -66,6 +67,41 @@ class NamespaceFence(AdmissionPlugin):
             *await fence_totals.refusals(attempt, view, annotations),
         ):
             raise attempt.forbidden_error(f"namespace {request.namespace} is fenced: {why}")
+
+
+class FencedPods(AdmissionPlugin):
+    """Takes raw sockets from a fenced namespace's new containers, and refuses direct volumes."""
+
+    def handles(self, operation: AdmissionOperation, kind: Kind, subresource: str) -> bool:
+        writes = operation in (AdmissionOperation.CREATE, AdmissionOperation.UPDATE)
+        return writes and kind == kinds.POD and subresource in ("", "ephemeralcontainers")
+
+    async def mutate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
+        if await _is_in_fence(attempt, view):
+            attempt.object = fenced_pods.without_raw_sockets(attempt.object, attempt.old)
+
+    async def validate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
+        namespace = attempt.request.namespace
+        if not await _is_in_fence(attempt, view):
+            return
+        if raw := fenced_pods.added_raw_sockets(attempt.object, attempt.old):
+            why = f"container {raw[0]} must drop the capability NET_RAW"
+        elif attempt.old is None and (
+            direct := [*fenced_pods.direct_volumes(attempt.object["spec"])]
+        ):
+            why = (
+                f"volume {direct[0]} is not allowed. Use a PersistentVolumeClaim, for which an "
+                "administrator can reserve a PersistentVolume"
+            )
+        else:
+            return
+        raise attempt.forbidden_error(f"namespace {namespace} is fenced: {why}")
+
+
+async def _is_in_fence(attempt: AdmissionAttempt, view: AdmissionView) -> bool:
+    """Ask the store for a namespace that the cache lacks, as when one file has it and its pods."""
+    found = await view.find(_NAMESPACE, "", attempt.request.namespace)
+    return found is not None and fence.is_fenced(found.index.metadata.labels)
 
 
 def is_summed_by_fence(request: ApiRequest, view: AdmissionView) -> bool:

@@ -20,7 +20,7 @@ _CAPABILITIES: Final = frozenset({
     "AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "MKNOD",
     "NET_BIND_SERVICE", "SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT",
 })  # fmt: skip
-_VOLUMES: Final = frozenset({
+RESTRICTED_VOLUME_TYPES: Final = frozenset({
     "configMap", "csi", "downwardAPI", "emptyDir", "ephemeral", "image", "persistentVolumeClaim",
     "projected", "secret",
 })  # fmt: skip
@@ -231,7 +231,9 @@ def _check_restricted_proc_mount(pod: CheckedPod) -> Violations:
 
 
 def _check_volume_types(pod: CheckedPod) -> Violations:
-    if volumes := [each for each in pod.spec.get("volumes", ()) if _VOLUMES.isdisjoint(each)]:
+    if volumes := [
+        each for each in pod.spec.get("volumes", ()) if RESTRICTED_VOLUME_TYPES.isdisjoint(each)
+    ]:
         types = sorted({min(each.keys() - {"name"}, default="unknown") for each in volumes})
         who = _names_with_verb_use("volume", [each["name"] for each in volumes])
         yield "restricted volume types", f"{who} {noun_with_names('restricted volume type', types)}"
