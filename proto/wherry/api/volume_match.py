@@ -31,23 +31,34 @@ def mismatch(volume: PersistentVolume, claim: PersistentVolumeClaim) -> str:
     return next((why for wrong, why in checks if wrong), "")
 
 
+def reservation_remedy(claim: ObjectMeta) -> str:
+    """Return how a claim in a fenced namespace gets a volume that is not provisioned for it."""
+    return (
+        f"namespace {claim.namespace} is fenced, so an administrator has to reserve a "
+        f"PersistentVolume with spec.claimRef.namespace {claim.namespace} and spec.claimRef.name "
+        f"{claim.name}"
+    )
+
+
 def is_free(volume: PersistentVolume) -> bool:
     """Tell whether the volume is Available and has no `claimRef`, so any claim may take it."""
     return volume.spec.claim_ref is None and volume.status.phase == "Available"
 
 
 def candidates(
-    claim: PersistentVolumeClaim, volumes: Iterable[PersistentVolume]
+    claim: PersistentVolumeClaim, volumes: Iterable[PersistentVolume], *, fenced: bool = False
 ) -> list[PersistentVolume]:
     """Return the matching volumes whose `claimRef` names `claim`, or else the free ones.
 
-    The best fit comes first: fewest access modes, then smallest capacity.
+    The best fit comes first: fewest access modes, then smallest capacity. A claim in a `fenced`
+    namespace gets no free volume, whose files may be anybody's.
     """
     selector = claim.spec.selector.compiled() if claim.spec.selector is not None else None
     reserved: list[PersistentVolume] = []
     free: list[PersistentVolume] = []
     for volume in volumes:
-        offered = is_free(volume) and (not selector or selector.matches(volume.metadata.labels))
+        selected = not selector or selector.matches(volume.metadata.labels)
+        offered = not fenced and is_free(volume) and selected
         if (offered or volume.names(claim.metadata)) and not mismatch(volume, claim):
             (free if offered else reserved).append(volume)
     return sorted(reserved or free, key=_best_fit_key)

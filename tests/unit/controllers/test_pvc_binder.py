@@ -3,8 +3,9 @@
 import pytest
 
 from support.controllers.one_pass import queued_keys, reconcile, summary, view
-from support.objects.claims import storage_class
+from support.objects.claims import manifest, storage_class
 from support.objects.volume_states import DELETING, KEY, bound_pvc, free_pv, pending_pvc, pod, pv
+from wherry.api.kinds import NAMESPACE
 from wherry.api.objects.storage import (
     BIND_COMPLETED,
     BOUND_BY_CONTROLLER,
@@ -188,3 +189,20 @@ def test_reserved_volume_goes_before_free_ones_that_match_the_selector(other, na
     pvc = view(pending_pvc(selector={"matchLabels": {"a": "b"}}))
     found = candidates(pvc, [view(other), view(free_pv(name="free", **LABELLED))])
     assert [each.metadata.name for each in found] == names
+
+
+FENCED = manifest(NAMESPACE, "default", meta={"labels": {"wherry.io/fenced": "true"}})
+IN_A_FENCE = {
+    "free volume": ([pending_pvc(), free_pv()], ["FailedBinding"]),
+    "named volume is free": ([NAMED, free_pv()], ["FailedBinding"]),
+    "forged binding": ([bound_pvc(status={"phase": "Pending"}), free_pv()], ["FailedBinding"]),
+    "reserved by name": STEPS["reserved by name"],
+    "named volume is reserved": STEPS["named volume is reserved"],
+    "claimRef removed": STEPS["claimRef removed"],
+    "done": STEPS["done"],
+}
+
+
+@pytest.mark.parametrize(("objects", "expected"), IN_A_FENCE.values(), ids=IN_A_FENCE)
+def test_a_fenced_pvc_binds_only_a_volume_that_is_meant_for_it(objects, expected):
+    assert summary(reconcile(BINDER, KEY, FENCED, *objects)) == expected

@@ -119,6 +119,16 @@ def test_volume_plugins_reject_nodes_with_the_expected_reasons(
     assert [no.reasons[0] if no else "" for no in said] == [n1, n2]
 
 
+def test_a_fenced_pvc_gets_a_reserved_volume_and_no_free_one() -> None:
+    reserved = free("w", "n2", claimRef={"namespace": "default", "name": "c"})
+    for volumes, expected in (([free("v", "n1")], []), ([free("v", "n1"), reserved], ["n2"])):
+        cache = fill(cluster(NODES), STATIC, LATE, *volumes)
+        cache.set_namespace("default", {"wherry.io/fenced": "true"})
+        info = pod("p", volumes=mounts("c"))
+        fitting = [n for n in cache.nodes if not rejection_on(n, info, cache, DEFAULT_PROFILE)]
+        assert [each.name for each in fitting] == expected
+
+
 def test_pv_is_reserved_for_only_one_pvc() -> None:
     cache = fill(cluster(NODES), STATIC, LATE, claim("d", storageClassName="late"), free("v", "n1"))
 

@@ -9,8 +9,16 @@ from msgspec import structs
 
 from wherry.api import local_path
 from wherry.api.errors import ForbiddenError
-from wherry.api.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD, STORAGE_CLASS
+from wherry.api.kinds import (
+    NAMESPACE,
+    NODE,
+    PERSISTENT_VOLUME,
+    PERSISTENT_VOLUME_CLAIM,
+    POD,
+    STORAGE_CLASS,
+)
 from wherry.api.objects import Meta
+from wherry.api.objects.fence import is_fenced
 from wherry.api.objects.storage import (
     NO_PROVISIONER,
     SELECTED_NODE,
@@ -20,7 +28,7 @@ from wherry.api.objects.storage import (
 )
 from wherry.api.quantity import parse_quantity
 from wherry.api.times import parse_time
-from wherry.api.volume_match import candidates, is_free, mismatch
+from wherry.api.volume_match import candidates, is_free, mismatch, reservation_remedy
 from wherry.control.explanation import BROKEN, FINE, HINT, WAITING, Fix, Ref
 from wherry.explain import fix
 from wherry.explain.answer import Answer, event_table
@@ -128,6 +136,19 @@ def _explain_pending_claim(
     name = claim.class_name
     found = reader.get_object(STORAGE_CLASS, StorageClass, name) if name else None
     volumes = reader.list_objects(PERSISTENT_VOLUME, PersistentVolume)
+    if _is_fenced(claim.metadata.namespace, reader):
+        named = claim.spec.volume_name
+        free = [each for each in volumes if is_free(each) and named in ("", each.metadata.name)]
+        provisions = found is not None and found.provisioner != NO_PROVISIONER
+        reserved = any(each.names(claim.metadata) for each in volumes)
+        if (fitting := candidates(claim, free)) and not reserved and (named or not provisions):
+            cause = (
+                f"is Pending: persistentvolume/{fitting[0].metadata.name} is not reserved for it"
+            )
+            return Answer(
+                about, BROKEN, "NoMatchingVolume", cause, reservation_remedy(claim.metadata)
+            )
+        volumes = [each for each in volumes if not is_free(each) or each.metadata.name == named]
     if named := claim.spec.volume_name:
         near = _volume_mismatches(claim, [v for v in volumes if v.metadata.name == named])
         return (
@@ -154,6 +175,11 @@ def _explain_pending_claim(
     if not fits or found.waits_for_consumer:
         answer = _explain_provisioning(about, claim, found, events, reader)
     return _with_class_mismatch_hint(answer, claim, spare)
+
+
+def _is_fenced(namespace: str, reader: CachedReader) -> bool:
+    found = reader.get_if_permitted(NAMESPACE, Meta, namespace)
+    return found is not None and is_fenced(found.metadata.labels)
 
 
 def _free_volumes(

@@ -17,9 +17,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from wherry.api import Json
+from wherry.api.kinds import NAMESPACE, POD, STORAGE_CLASS
 from wherry.api.kinds import PERSISTENT_VOLUME as VOLUME
 from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM as CLAIM
-from wherry.api.kinds import POD, STORAGE_CLASS
+from wherry.api.objects import fence
 from wherry.api.objects.storage import (
     BIND_COMPLETED,
     BOUND_BY_CONTROLLER,
@@ -30,7 +31,13 @@ from wherry.api.objects.storage import (
     StorageClass,
     default_class,
 )
-from wherry.api.volume_match import candidates, claim_ref_patch, is_free, mismatch
+from wherry.api.volume_match import (
+    candidates,
+    claim_ref_patch,
+    is_free,
+    mismatch,
+    reservation_remedy,
+)
 from wherry.control.framework import (
     NOTHING,
     Action,
@@ -75,6 +82,18 @@ def _claim_keys_of_class(caches: Caches, old: Any, new: Any) -> Iterable[str]:
     return [c.metadata.key for c in _claims_naming_volume(caches, "") if c.class_name in ("", name)]
 
 
+def _claim_keys_of_namespace(caches: Caches, old: Any, new: Any) -> Iterable[str]:
+    """Return the claims of a namespace that has lost its fence."""
+    if not (old and new and _has_fence(old) and not _has_fence(new)):
+        return ()
+    claims = (each.metadata for each in caches[CLAIM].values())
+    return [meta.key for meta in claims if meta.namespace == new.metadata.name]
+
+
+def _has_fence(namespace: Any) -> bool:
+    return namespace is not None and fence.is_fenced(namespace.metadata.labels)
+
+
 class ClaimBinder:
     """Binds each PersistentVolumeClaim to a volume, or hands it to a provisioner."""
 
@@ -84,6 +103,7 @@ class ClaimBinder:
         Source(CLAIM, own_key),
         Source(VOLUME, _claim_keys_of_volume),
         Source(STORAGE_CLASS, _claim_keys_of_class),
+        Source(NAMESPACE, _claim_keys_of_namespace),
         Source(POD, claim_keys_of_pod, delay_s=5.0),  # only the text of an event depends on pods
     )
 
@@ -93,6 +113,12 @@ class ClaimBinder:
         if claim is None or not env.current:
             return NOTHING
         volume = env.caches[VOLUME].get(claim.spec.volume_name)
+        fenced = _has_fence(env.caches[NAMESPACE].get(claim.metadata.namespace))
+        # By the phase, because a tenant can write the annotation of a completed binding.
+        is_new = claim.status.phase != "Bound"
+        if fenced and is_new and volume is not None and volume.spec.claim_ref is None:
+            remedy = reservation_remedy(claim.metadata)
+            return Result([warning(CLAIM, claim.metadata, "FailedBinding", remedy)], REMIND_S)
         if BIND_COMPLETED in claim.metadata.annotations:
             return Result(_sync_bound_claim(claim, volume))
         if claim.metadata.deleting:
@@ -101,7 +127,7 @@ class ClaimBinder:
         return Result(
             _bind_to_named_volume(claim, volume)
             if named
-            else _bind_or_provision(claim, env.caches),
+            else _bind_or_provision(claim, env.caches, fenced=fenced),
             REMIND_S,
         )
 
@@ -181,7 +207,9 @@ def _bind_to_named_volume(
     return _bind_actions(claim, volume)
 
 
-def _bind_or_provision(claim: PersistentVolumeClaim, caches: Caches) -> list[Action]:
+def _bind_or_provision(
+    claim: PersistentVolumeClaim, caches: Caches, *, fenced: bool
+) -> list[Action]:
     """Bind an unbound claim to a matching volume, or else request provisioning.
 
     With WaitForFirstConsumer, the choice among free volumes is left to the scheduler.
@@ -190,7 +218,9 @@ def _bind_or_provision(claim: PersistentVolumeClaim, caches: Caches) -> list[Act
     storage_class: StorageClass | None = caches[STORAGE_CLASS].get(claim.class_name)
     waits = storage_class is not None and storage_class.waits_for_consumer
     free = () if waits else volumes_bound_to_claim(caches, "")
-    if found := candidates(claim, (*volumes_bound_to_claim(caches, meta.key), *free)):
+    if found := candidates(
+        claim, (*volumes_bound_to_claim(caches, meta.key), *free), fenced=fenced
+    ):
         return _bind_actions(claim, found[0])
     if claim.wants_default_class and (name := default_class(caches[STORAGE_CLASS].values())):
         return [patch(CLAIM, meta, {"spec": {"storageClassName": name}})]
@@ -198,6 +228,8 @@ def _bind_or_provision(claim: PersistentVolumeClaim, caches: Caches) -> list[Act
         return [normal(CLAIM, meta, *_wait_for_consumer_reason(claim, caches))]
     if not claim.class_name:
         message = "no persistent volumes available for this claim and no storage class is set"
+        if fenced:
+            message += f"; {reservation_remedy(meta)}"
         return [normal(CLAIM, meta, "FailedBinding", message)]
     return [_request_provisioning(claim, storage_class)]
 

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from wherry.api.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
 from wherry.api.objects import Node, ObjectReference, Pod
+from wherry.api.objects.fence import is_fenced
 from wherry.api.objects.pod import Volume, why_not_claim_owner
 from wherry.api.objects.storage import (
     NO_PROVISIONER,
@@ -71,7 +72,7 @@ class VolumeBinding:
         bound = [
             _node_affinity_predicate(each) for key in pod.claims if (each := known.volume_of(key))
         ]
-        unbound = _unbound_claims(pod, known)
+        unbound = _unbound_claims(pod, cluster)
 
         def filter_node(info: NodeInfo) -> Rejection | None:
             if info.node is None or not all(reaches(info.node) for reaches in bound):
@@ -84,7 +85,7 @@ class VolumeBinding:
     def reserve(self, pod: PodInfo, node: Node, cluster: ClusterView) -> PreBindStep | None:
         """Assume a volume or a selected node for each unbound PVC; return the PreBind writes."""
         known = cluster.claimable
-        choices = _choose_volumes(_unbound_claims(pod, known), node)
+        choices = _choose_volumes(_unbound_claims(pod, cluster), node)
         if isinstance(choices, str):
             raise PreBindError(choices)
         for choice in choices:
@@ -131,11 +132,11 @@ def _node_affinity_predicate(volume: PersistentVolume) -> NodeTest:
 class _UnboundClaim:
     """An unbound WaitForFirstConsumer claim, with the facts that are equal for all nodes."""
 
-    def __init__(self, claim: PersistentVolumeClaim, known: ClaimCaches) -> None:
+    def __init__(self, claim: PersistentVolumeClaim, known: ClaimCaches, *, fenced: bool) -> None:
         self.claim = claim
         self._selected = claim.metadata.annotations.get(SELECTED_NODE, "")
         self._class = known.storage_classes.get(claim.class_name) or StorageClass()
-        found = [] if self._selected else candidates(claim, known.volumes.values())
+        found = [] if self._selected else candidates(claim, known.volumes.values(), fenced=fenced)
         self.volumes = [(volume, _node_affinity_predicate(volume)) for volume in found]
         self._reserved = any(volume.names(claim.metadata) for volume in found)
         driver = known.csi_drivers.get(self._class.provisioner)
@@ -179,10 +180,13 @@ def _selectors_with_capacity(
     ]
 
 
-def _unbound_claims(pod: PodInfo, known: ClaimCaches) -> list[_UnboundClaim]:
+def _unbound_claims(pod: PodInfo, cluster: ClusterView) -> list[_UnboundClaim]:
+    known = cluster.claimable
+    fenced = is_fenced(cluster.namespace_labels(pod.pod.metadata.namespace))
     claims = (claim for key in pod.claims if (claim := known.claims.get(key)) and not claim.bound)
     return [
-        _UnboundClaim(claim, known) for claim in sorted(claims, key=lambda c: c.requested_bytes)
+        _UnboundClaim(claim, known, fenced=fenced)
+        for claim in sorted(claims, key=lambda c: c.requested_bytes)
     ]
 
 
