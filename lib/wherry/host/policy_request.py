@@ -14,7 +14,7 @@ from wherry.api.objects import ContainerPort, ObjectMeta
 
 SOCKET: Final = "policy.sock"
 CHECKPOINT: Final = "policy.json"
-"""Is empty if the cluster had no NetworkPolicy when the proxy last saw it."""
+"""Is empty if the cluster had no NetworkPolicy and no fence when the proxy last saw it."""
 ENFORCED: Final = "ok"
 
 

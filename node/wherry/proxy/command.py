@@ -166,7 +166,8 @@ def command(process: ProcessOptions, flags: ProxyFlags) -> None:
         runtime.health.pages["/proxyMode"] = lambda: (200, "text/plain", mode.encode())
         # A sidecar translates the Service's address itself.
         dns = config.cluster_dns | {DNS_ENDPOINT} if config.cluster_dns else config.cluster_dns
-        policy = PolicyConfig(config.node, dns, config.resync_s)
+        ranges = (*config.cluster_cidrs, *config.service_cidrs)
+        policy = PolicyConfig(config.node, dns, config.resync_s, ranges)
         state = flags.state_dir
         clock = runtime.clock
         try:

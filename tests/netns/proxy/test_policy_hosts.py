@@ -41,6 +41,9 @@ HOSTS = {"x/a": 1, "z/b": 1, "x/b": 2, "z/a": 2}
 WEB = {"x/a": 80, "z/b": 81, "x/b": 81, "z/a": 80}
 PORTS = list(product(("TCP", "UDP"), (80, 81)))
 DNS = "10.96.0.10"
+RANGES = ("10.244.0.0/16", "fd00:10:244::/56", "10.96.0.0/12", "fd00:10:96::/112")
+UNLISTED = "192.0.2.99"
+"""An address of host 1 that its Node does not name."""
 FOUR_PORTS = "{port: 1}, {port: 3}, {port: 5}, {port: 7}"
 B = "podSelector: {matchLabels: {pod: b}}"
 Z = "namespaceSelector: {matchLabels: {ns: z}}"
@@ -175,7 +178,7 @@ class World:
             await self.api.delete(kinds.NETWORK_POLICY, name, "x")
 
     async def enforce(self, number: int, api: Any) -> None:
-        config = PolicyConfig(f"node-{number}", [DNS], resync_s=3600)
+        config = PolicyConfig(f"node-{number}", [DNS], resync_s=3600, ranges=RANGES)
         directory = self.lab.directory / str(number)
         netns = self.lab.hosts[number - 1].name
         await enforce_policies(config, directory, api, Health(), SystemClock(), Random(1), netns)
@@ -290,6 +293,104 @@ def test_network_policies_allow_and_deny_pod_to_pod_traffic(
 
     uvloop.run(main(tmp_path_factory.mktemp("policy")))
     assert "not enforced" not in caplog.text
+
+
+async def _publish_ports(w: World) -> dict[Probe, bool]:
+    """Create the Nodes, the API's endpoint, and a load balancer; return what x/a and x/b reach."""
+    first, second, outside = w.lab.hosts
+    for number, host in enumerate((first, second), 1):
+        status = {"addresses": [{"type": "InternalIP", "address": host.address}]}
+        await w.create(kinds.NODE, f"node-{number}", {}, status=status)
+    await w.serve(first, 22, 53, 6443)
+    await w.serve(second, 22)
+    await w.serve(outside, 22)
+    server = w.places["z/a"].address
+    port = {"name": "a", "protocol": "TCP", "port": 80}
+    balancer = {"loadBalancer": {"ingress": [{"ip": "192.0.2.7"}]}}
+    spec = {"type": "LoadBalancer", "clusterIP": "10.96.2.1", "ports": [port | {"nodePort": 30080}]}
+    await w.create(kinds.SERVICE, "shop", {}, spec=spec, status=balancer)
+    spec = {"clusterIP": "10.96.0.1", "ports": [port | {"port": 443}]}
+    await w.create(kinds.SERVICE, "kubernetes", {}, spec=spec)
+    for name, address, number in (("shop", server, 80), ("kubernetes", first.address, 6443)):
+        body = {"ports": [port | {"port": number}], "endpoints": [{"addresses": [address]}]}
+        labels = {"kubernetes.io/service-name": name}
+        await w.create(kinds.ENDPOINT_SLICE, name, labels, addressType="IPv4", **body)
+    reached = {
+        ("10.96.0.1", 443): True,
+        (outside.address, 22): True,
+        ("192.0.2.7", 80): True,
+        (first.address, 30080): True,
+        (second.address, 30080): True,
+        ("10.96.2.1", 80): False,
+        (first.address, 22): False,
+        (second.address, 22): False,
+        ("10.244.1.1", 22): False,
+    }
+    expected = {
+        Probe(client, "", address, "TCP", number): allowed
+        for client in ("x/a", "x/b")
+        for (address, number), allowed in reached.items()
+    }
+    return expected | {
+        Probe("x/a", "", DNS, "TCP", 53): True,
+        Probe("x/a", "", DNS, "TCP", 22): False,
+        Probe("x/a", "", UNLISTED, "TCP", 22): False,
+    }
+
+
+def test_a_fenced_pod_reaches_only_what_is_meant_for_it(tmp_path: Path) -> None:
+    async def story(w: World, tasks: asyncio.TaskGroup) -> None:
+        first, second, outside = w.lab.hosts
+        conflists = {n: await pod_network(w.lab, n, dual=True) for n in (1, 2)}
+        for address in (DNS, UNLISTED):
+            await first.sh("ip", "address", "add", address, "dev", "lo")
+        for number, host in enumerate((first, second), 1):
+            await outside.sh("ip", "route", "add", f"10.244.{number}.0/24", "via", host.address)
+        for name in ("x", "z"):
+            await w.create(kinds.NAMESPACE, name, {"ns": name})
+        for number, (key, host) in enumerate(HOSTS.items(), 1):
+            await w.add_pod(key, host, conflists[host])
+            await w.publish(key, number)
+        beyond_pods = await _publish_ports(w)
+        running = [tasks.create_task(w.enforce(n, w.api)) for n in (1, 2)]
+        for n, mode in enumerate(("iptables", "nftables"), 1):
+            running.append(tasks.create_task(proxy_on(w.lab, n, w.api, mode, dual=True).run()))
+        await w.expect(dict.fromkeys(beyond_pods, True))
+
+        async def fence(value: str | None) -> None:
+            patch = {"metadata": {"labels": {"wherry.io/fenced": value}}}
+            await w.api.patch(kinds.NAMESPACE, "x", orjson.dumps(patch))
+
+        # The tenant's own policy allows everything, and opens nothing.
+        await w.set_policies(["egress: [{}], ingress: [{}]"])
+        await fence("true")
+        await w.expect_matrix(lambda p: p.client[0] == "z" or p.server[0] == "x")
+        await w.expect(beyond_pods)
+
+        tenant = f"namespaceSelector: {{matchLabels: {{ns: x}}}}, {B}"
+        admits = f"{B}, ingress: [{{from: [{{{tenant}}}], ports: [{{port: web}}]}}]"
+        await create_policy(w.api, "z/admits", admits)
+        await w.expect_matrix(
+            lambda p: (
+                p.server[0] == "x"
+                or (p.client, p.server) == ("z/b", "z/a")
+                or (p.client, p.server, p.protocol, p.port) == ("x/b", "z/b", "TCP", WEB["z/b"])
+            )
+        )
+        await fence(None)
+        await w.expect(dict.fromkeys(beyond_pods, True))
+        for task in running:
+            task.cancel()
+
+    async def main() -> None:
+        async with (
+            lab(tmp_path, 3) as made,
+            AsyncExitStack() as stack,
+            asyncio.TaskGroup() as tasks,
+        ):
+            await story(World(made, stack), tasks)
+
+    uvloop.run(main())
 
 
 @pytest.mark.parametrize("is_tracked", [True, False], ids=["tracked", "untracked"])

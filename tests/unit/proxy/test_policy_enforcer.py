@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 from random import Random
 from typing import Any
 
+import orjson
 import pytest
 
 from support.controllers.default_rights import Rights
@@ -22,6 +23,7 @@ from wherry.proxy.policy.enforcer import Enforcer, PolicyConfig, PolicyHost
 from wherry.proxy.policy.render import TABLE
 
 NEW = PolicyRequest(pod("x/new", "10.0.0.9"), frozenset())
+FENCED = "Namespace wherry.io/fenced=true"
 ISOLATED = "10.0.0.9 : jump ingress-"
 
 
@@ -39,13 +41,14 @@ class Masters(FakeApi):
         return await super().list(*args, **options)
 
     async def watch(self, kind: kinds.Kind, *args: Any, **options: Any) -> AsyncIterator[Any]:
-        self.watched.add(kind.kind)
+        what = f"{kind.kind} {options.get('labels', '')}".strip()
+        self.watched.add(what)
         try:
             async for batch in super().watch(kind, *args, **options):
                 await asyncio.sleep(1)
                 yield batch
         finally:
-            self.watched.discard(kind.kind)
+            self.watched.discard(what)
 
 
 class Node:
@@ -96,13 +99,33 @@ def test_pods_are_watched_and_rules_written_only_while_there_is_a_policy() -> No
             await asyncio.sleep(100)
             assert (node.scripts, node.forgotten) == ([delete_table_script(TABLE)], [])
             for _ in range(2):
-                assert (node.api.watched, node.file.data) == ({"NetworkPolicy"}, b"")
+                assert (node.api.watched, node.file.data) == ({"NetworkPolicy", FENCED}, b"")
                 await create_policy(node.api, "x/deny", "")
                 assert await enforcer.enforce(NEW) == ENFORCED  # asked before the watch delivers
                 assert ISOLATED in node.scripts[-1]
                 await node.api.delete(kinds.NETWORK_POLICY, "deny", "x")
                 await asyncio.sleep(5)
                 assert node.scripts[-1] == delete_table_script(TABLE)
+
+    run(main())
+
+
+def test_the_first_pod_of_a_new_fence_waits_for_its_rules_which_outlive_the_masters() -> None:
+    async def main() -> None:
+        node = Node()
+        async with node.running() as enforcer:
+            meta = {"name": "x", "labels": {"wherry.io/fenced": "true"}}
+            await node.api.create(kinds.NAMESPACE, orjson.dumps({"metadata": meta}))
+            assert await enforcer.enforce(NEW) == ENFORCED  # asked before the watch delivers
+            assert "10.0.0.9 : jump fence-" in node.scripts[-1]
+            rebooted = Node(node.file.data)
+            await node.api.delete(kinds.NAMESPACE, "x")
+            await asyncio.sleep(5)
+            assert node.scripts[-1] == delete_table_script(TABLE)
+            assert node.api.watched == {"NetworkPolicy", FENCED}
+        rebooted.api.error = UnavailableError("no master")
+        async with rebooted.running():
+            assert "10.0.0.9 : jump fence-" in rebooted.scripts[-1]
 
     run(main())
 

@@ -38,7 +38,14 @@ from wherry.api.conditions import find
 from wherry.api.families import IPV4
 from wherry.api.kinds import CLUSTER_ROLE, ENDPOINT_SLICE, NAMESPACE, SERVICE, Kind
 from wherry.api.objects import EndpointSlice, ObjectMeta, Service
-from wherry.api.objects.cluster_link import CLUSTER_LINK, LOCAL, MAX_OFFERS, OWNER, ClusterLink
+from wherry.api.objects.cluster_link import (
+    CLUSTER_LINK,
+    IMPORTS_MANAGER,
+    LOCAL,
+    MAX_OFFERS,
+    OWNER,
+    ClusterLink,
+)
 from wherry.api.objects.service import IMPORT_LABEL, SERVICE_NAME_LABEL, derived_name
 from wherry.api.objects.view import null_free
 from wherry.control import guarded
@@ -55,7 +62,6 @@ from wherry.control.framework import (
     split_key,
 )
 
-MANAGER: Final = "multicluster.wherry.io"
 _MANAGED_BY: Final = "endpointslice.kubernetes.io/managed-by"
 _SOURCE_CLUSTER: Final = "multicluster.kubernetes.io/source-cluster"
 _MAX_PORTS: Final = 100
@@ -302,12 +308,12 @@ def _sync_slice_actions(
                 SERVICE_NAME_LABEL: meta.name,
                 IMPORT_LABEL: meta.labels[IMPORT_LABEL],
                 _SOURCE_CLUSTER: cluster,
-                _MANAGED_BY: MANAGER,
+                _MANAGED_BY: IMPORTS_MANAGER,
             }
             whole = body | {"metadata": {"labels": labels}, "addressType": IPV4}
             yield _apply_owned_action(ENDPOINT_SLICE, meta.namespace, name, whole, SERVICE, meta)
     for name, one in actual.items():
-        if one.metadata.labels.get(_MANAGED_BY) == MANAGER:
+        if one.metadata.labels.get(_MANAGED_BY) == IMPORTS_MANAGER:
             yield Delete(ENDPOINT_SLICE, meta.namespace, name, one.metadata.uid)
 
 

@@ -3,9 +3,10 @@
 Begin with `isolation.py`, which decides what each pod may do, and go on to `enforcer.py`, which
 keeps the table up to date. A change passes through these modules, from top to bottom:
 
-    policy_informers     watches policies, pods and namespaces
+    policy_informers     watches policies, fences, and what their rules need
     views                holds the fields of them that matter
     isolation            finds the isolated pods, and resolves their policies to addresses and ports
+    fence                finds the fenced pods, and what they may reach
     render, allow_chain  render the result as an nftables table
     enforcer             writes the table to the kernel
     open_connections     finds the connections that began while the table was missing

@@ -14,12 +14,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from wherry.proxy.policy.addresses import Addresses, union
+from wherry.proxy.policy.fence import FENCE
 from wherry.proxy.policy.isolation import EGRESS, INGRESS, PROTOCOLS, AllowList
 
 NftObjects = dict[tuple[str, str], str]
 PortRange = tuple[int, int]
 FAMILIES: Final = {4: "ip", 6: "ip6"}
-_PEER: Final = {EGRESS: "daddr", INGRESS: "saddr"}
+_PEER: Final = {EGRESS: "daddr", INGRESS: "saddr", FENCE: "daddr"}
 _INLINE_RANGES: Final = 4
 """Up to this many ranges are matched one by one; the time to load sets and maps grows with the
 square of their number.
@@ -56,6 +57,22 @@ def render_allow_list(direction: str, allowed: AllowList) -> AllowChain:
         }
         rules += _port_rules(protocol.lower(), chains)
     return AllowChain(add_object(peers.objects, "chain", "allow", rules), peers.objects)
+
+
+def render_dialled(allowed: AllowList) -> Iterator[str]:
+    """Yield the rules that accept single ports, by a packet's destination before DNAT."""
+    ports_at: dict[tuple[Addresses, str], set[int]] = defaultdict(set)
+    for each in allowed:
+        if each.protocol in PROTOCOLS:
+            ports_at[each.peers, each.protocol].add(each.first)
+    for (peers, protocol), ports in sorted(ports_at.items()):
+        numbers = ", ".join(map(str, sorted(ports)))
+        for version, family in FAMILIES.items():
+            if ranges := ", ".join(str(each) for each in peers if each.version == version):
+                yield (
+                    f"meta l4proto {protocol.lower()} ct original {family} daddr {{ {ranges} }} "
+                    f"ct original proto-dst {{ {numbers} }} accept"
+                )
 
 
 def _port_rules(protocol: str, chains: Mapping[PortRange, str]) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""Keeps the node's nftables table in line with the NetworkPolicies.
+"""Keeps the node's nftables table in line with the NetworkPolicies and the fences.
 
 Until the API server has been read, the rules come from the checkpoint file, so they return after a
 reboot while every master is dead. The file is written before the rules, so a restart never goes
@@ -26,6 +26,7 @@ from wherry.host.netns_thread import HostError
 from wherry.host.nft import Nft, delete_table_script
 from wherry.host.policy_request import ENFORCED, PodIdentity, PolicyRequest
 from wherry.process.failure_log import FailureLogger
+from wherry.proxy.policy.fence import fenced_groups
 from wherry.proxy.policy.isolation import IsolatedGroup, isolated_groups
 from wherry.proxy.policy.policy_informers import PolicySource
 from wherry.proxy.policy.render import TABLE, PolicyTable, diff, render
@@ -43,6 +44,8 @@ class PolicyConfig:
     node: str
     cluster_dns: Collection[str] = ()
     resync_s: float = 30.0
+    ranges: Collection[str] = ()
+    """The cluster's ranges for pods and for Services."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,7 +145,7 @@ class Enforcer:
         if not await self._source.wait_until_current(pod.namespace, remembered=remembered):
             return "the proxy is still reading policies and pods"
         await self._sync()
-        if self._known is None or not self._known.policies:
+        if self._known is None or not self._known.has_rules:
             return ENFORCED
         for other in self._known.pods:
             if addresses.intersection(other.addresses) and other.key != pod.key:
@@ -158,7 +161,7 @@ class Enforcer:
             known = self._known = self._source.snapshot() or self._known
             if known is None:
                 return
-            if known.policies:
+            if known.has_rules:
                 # A pod that is deleted by force runs on, with the labels that it had last.
                 own = [pod for pod in known.pods if pod.node == self._config.node]
                 self._sandboxes = _merge_pod_identities(self._sandboxes, own)
@@ -182,14 +185,18 @@ class Enforcer:
                 self._applied = None
 
     def _isolated_groups(self, known: PolicySnapshot) -> list[IsolatedGroup]:
-        return isolated_groups(known, self._config.node, self._config.cluster_dns)
+        config = self._config
+        return [
+            *isolated_groups(known, config.node, config.cluster_dns),
+            *fenced_groups(known, config.node, config.cluster_dns, config.ranges),
+        ]
 
     def _render(self, known: PolicySnapshot) -> PolicyTable:
         return render(self._isolated_groups(known), previous=self._rendered[1])
 
     def _save(self, known: PolicySnapshot) -> None:
         try:
-            self._host.checkpoint.save(msgspec.json.encode(known) if known.policies else b"")
+            self._host.checkpoint.save(msgspec.json.encode(known) if known.has_rules else b"")
             self._saved = known
             self._saving.record_success()
         except HostError as error:

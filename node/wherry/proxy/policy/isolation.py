@@ -80,13 +80,13 @@ def isolated_groups(
     snapshot: PolicySnapshot, node: str, cluster_dns: Iterable[str]
 ) -> list[IsolatedGroup]:
     """Return the pods of `node` that NetworkPolicies isolate, grouped, with allowed traffic."""
-    cluster = _PolicyResolver(snapshot, cluster_dns)
+    cluster = PolicyResolver(snapshot, cluster_dns)
     selections = cluster.policies_by_selected_pods(node)
     return [*_groups(cluster, selections, INGRESS), *_groups(cluster, selections, EGRESS)]
 
 
 def _groups(
-    cluster: "_PolicyResolver", selections: Mapping[Addresses, list[NetworkPolicy]], direction: str
+    cluster: "PolicyResolver", selections: Mapping[Addresses, list[NetworkPolicy]], direction: str
 ) -> Iterable[IsolatedGroup]:
     shared: list[AllowList] = []
     named: list[list[tuple[Addresses, Port]]] = []
@@ -113,7 +113,7 @@ def _groups(
     return groups.values()
 
 
-class _PolicyResolver:
+class PolicyResolver:
     """Pods, namespaces and NetworkPolicies, indexed for resolving selectors to addresses."""
 
     def __init__(self, snapshot: PolicySnapshot, cluster_dns: Iterable[str]) -> None:
@@ -170,6 +170,35 @@ class _PolicyResolver:
                 for port in rule.ports:
                     if isinstance(port.port, str):
                         yield self._resolve_peers(rule.sources, policy.metadata.namespace), port
+
+    def ingress_rules(self) -> Iterator[tuple[NetworkPolicy, PolicyRule, Addresses]]:
+        """Yield each ingress rule of the cluster, with its policy and the admitted sources."""
+        for policy in self._policies:
+            for rule in policy.spec.ingress if INGRESS in _policy_types(policy) else ():
+                yield policy, rule, self._resolve_peers(rule.sources, policy.metadata.namespace)
+
+    def traffic_into(self, policy: NetworkPolicy, rule: PolicyRule) -> Iterator[AllowedTraffic]:
+        """Yield what an ingress `rule` of `policy` opens, as its sources' egress."""
+        own = Peer(pod_selector=policy.spec.pod_selector)
+        servers = self._resolve_peers([own], policy.metadata.namespace)
+        if not rule.ports:
+            yield AllowedTraffic(servers)
+        for port in rule.ports:
+            if isinstance(port.port, str):
+                yield from self._egress_to_named_port(servers, port.port, port.protocol)
+            else:
+                yield from (AllowedTraffic(servers, port.protocol, *r) for r in _port_ranges(port))
+
+    def traffic_to_dns(self) -> Iterator[AllowedTraffic]:
+        """Yield the traffic to cluster DNS: to the node's own, and to pods that replace it."""
+        replacing = Peer(pod_selector=LabelSelector(match_labels=_DNS.labels))
+        servers = union([*self._dns, *self._resolve_peers([replacing], _DNS.namespace)])
+        for _, protocol, number in _DNS_PORTS:
+            yield AllowedTraffic(servers, protocol, number, number)
+
+    def addresses_of(self, namespace: str) -> Addresses:
+        """Return the addresses of a namespace's pods."""
+        return self._resolve_peers([Peer(pod_selector=LabelSelector())], namespace)
 
     def _resolve_peers(self, peers: Sequence[Peer], namespace: str) -> Addresses:
         if not peers:

@@ -10,7 +10,8 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from wherry.proxy.policy.addresses import IpRange, contains, parse_range
-from wherry.proxy.policy.isolation import EGRESS, INGRESS, IsolatedGroup
+from wherry.proxy.policy.fence import FENCE, FencedGroup
+from wherry.proxy.policy.isolation import EGRESS, INGRESS, AllowedTraffic, IsolatedGroup
 
 _ENTRY: Final = re.compile(
     r"^(?P<name>\w+) +(?P<number>\d+) .*?src=(?P<client>\S+) dst=(?P<dialled>\S+) "
@@ -73,14 +74,31 @@ def forbidden_connections(
             continue
         may_leave = _allows(group_of.get((EGRESS, client)), server, each)
         may_enter = _allows(group_of.get((INGRESS, server)), client, each)
-        if not (may_leave and may_enter):
+        fenced = group_of.get((FENCE, client))
+        is_fenced_in = isinstance(fenced, FencedGroup) and not passes_fence(fenced, each, node)
+        if is_fenced_in or not (may_leave and may_enter):
             yield each
 
 
+def passes_fence(group: FencedGroup, connections: Connections, node: Collection[str]) -> bool:
+    """Tell whether pods of `group` may make `connections`; `node` has their node's addresses."""
+    server = parse_range(connections.server)
+    dialled = parse_range(connections.dialled)
+    if server is None or dialled is None:
+        return False
+    is_outside = not contains(group.inside, server) and connections.server not in node
+    is_published = _covers(group.dialled, dialled, connections.protocol, connections.dialled_port)
+    return is_outside or is_published or _allows(group, server, connections)
+
+
 def _allows(group: IsolatedGroup | None, peer: IpRange, connections: Connections) -> bool:
-    return group is None or any(
-        traffic.protocol in ("", connections.protocol.upper())
-        and traffic.first <= connections.port <= traffic.last
+    return group is None or _covers(group.allowed, peer, connections.protocol, connections.port)
+
+
+def _covers(allowed: Iterable[AllowedTraffic], peer: IpRange, protocol: str, port: int) -> bool:
+    return any(
+        traffic.protocol in ("", protocol.upper())
+        and traffic.first <= port <= traffic.last
         and contains(traffic.peers, peer)
-        for traffic in group.allowed
+        for traffic in allowed
     )

@@ -6,6 +6,13 @@
     allow-y               tcp dport vmap { 80 : jump peers-z, ... }
     peers-z               ip saddr @addresses-w accept
 
+A fence is a third direction, whose pods are the sources. The outside is open only to packets that
+are forwarded, which closes the node itself under all its addresses:
+
+    forward-outside       goes to `outside`, which accepts that, and then to `fence`
+    input-fence           goes to `fence`
+    fence-x               as egress-x, and jump dialled-v, which matches the address before DNAT
+
 Each direction has base chains of its own, so that an accept ends only that direction's check.
 Nothing is multiplied out: the table grows with the sum of the policies' ports and peers.
 
@@ -23,20 +30,29 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from wherry.proxy.policy.addresses import IpRange
+from wherry.proxy.policy.addresses import Addresses, IpRange
 from wherry.proxy.policy.allow_chain import (
     FAMILIES,
     AllowChain,
     NftObjects,
     add_object,
     render_allow_list,
+    render_dialled,
 )
+from wherry.proxy.policy.fence import FENCE, FencedGroup
 from wherry.proxy.policy.isolation import EGRESS, INGRESS, AllowList, IsolatedGroup
 
 TABLE: Final = "inet wherry-policy"
-_HOOKS: Final = ("forward", "input")
-_POD: Final = {EGRESS: "saddr", INGRESS: "daddr"}
-_PEER: Final = {EGRESS: "daddr", INGRESS: "saddr"}
+_BOTH_HOOKS: Final = ("forward", "input")
+_HOOKS: Final = {
+    "egress": _BOTH_HOOKS,
+    "ingress": _BOTH_HOOKS,
+    "fence": ("input",),
+    "outside": ("forward",),
+}
+"""The hooks that lead to each entry chain."""
+_POD: Final = {EGRESS: "saddr", INGRESS: "daddr", FENCE: "saddr"}
+_PEER: Final = {EGRESS: "daddr", INGRESS: "saddr", FENCE: "daddr"}
 _IPV6_RULES: Final = (
     "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert, mld2-listener-report } accept",
     # Every pod has a link-local address, also in an IPv4 cluster, and the API does not know it.
@@ -82,10 +98,23 @@ def render(groups: Sequence[IsolatedGroup], previous: PolicyTable | None = None)
         chain_of: dict[IpRange, str] = {}
         for group in own:
             rules = [*sorted({jumps[id(each)] for each in group.allow_lists}), "drop"]
+            if isinstance(group, FencedGroup):
+                dialled = add_object(
+                    table.objects, "chain", "dialled", render_dialled(group.dialled)
+                )
+                rules.insert(-1, f"jump {dialled}")
             name = add_object(table.objects, "chain", direction.lower(), rules)
             chain_of |= dict.fromkeys(group.pods, name)
         table.check[direction.lower()] = list(_entry_rules(direction, chain_of))
+    if fenced := next((group for group in groups if isinstance(group, FencedGroup)), None):
+        table.check["outside"] = [*_outside_rules(fenced.inside), "goto fence"]
     return table
+
+
+def _outside_rules(inside: Addresses) -> Iterator[str]:
+    for version, family in FAMILIES.items():
+        ranges = ", ".join(str(each) for each in inside if each.version == version)
+        yield f"{family} daddr != {{ {ranges} }} accept"
 
 
 def _entry_rules(direction: str, chain_of: Mapping[IpRange, str]) -> Iterator[str]:
@@ -116,12 +145,12 @@ def diff(desired: PolicyTable, actual: PolicyTable) -> str:
     ]
     for name, rules in desired.check.items():
         lines += [f"chain {name} {{", *rules, "}"]
-        for hook in () if name in actual.check else _HOOKS:
+        for hook in () if name in actual.check else _HOOKS[name]:
             lines += [f"chain {hook}-{name} {{", f"type filter hook {hook} priority filter - 5"]
             lines += ["ct state established,related accept", f"goto {name}", "}"]
     lines.append("}")
     ended = [name for name in actual.check if name not in desired.check]
-    unused = [("chain", f"{hook}-{name}") for name in ended for hook in _HOOKS]
+    unused = [("chain", f"{hook}-{name}") for name in ended for hook in _HOOKS[name]]
     unused += [("chain", name) for name in ended]
     unused += [key for key in reversed(actual.objects) if key not in desired.objects]
     lines += [f"flush chain {TABLE} {name}" for kind, name in unused if kind == "chain"]

@@ -1,4 +1,6 @@
-"""Views of NetworkPolicies and of the pods that they select. Pure."""
+"""Views of NetworkPolicies, of the pods that they select, and of what fences need. Pure."""
+
+from typing import NamedTuple
 
 import msgspec
 
@@ -59,6 +61,39 @@ class NetworkPolicy(View, frozen=True):
         return NetworkPolicy(ObjectMeta(namespace=meta.namespace, name=meta.name), self.spec)
 
 
+class HostPort(NamedTuple):
+    """A port that a pod publishes on its node."""
+
+    node: str
+    protocol: str
+    port: int
+
+
+class OpenPort(NamedTuple):
+    """A port that fenced pods may reach at each of `addresses`."""
+
+    addresses: tuple[str, ...]
+    protocol: str
+    port: int
+
+
+class Fences(View, frozen=True):
+    """The fenced namespaces, and the addresses that their pods' rules need.
+
+    Attributes:
+        inside: The addresses of nodes, masters and load balancers, and the nodes' pod ranges.
+        api: The endpoints of the Service `kubernetes`.
+        published: Node ports, host ports, and those of load balancers and external IPs.
+        imports: By namespace, the ports of its ServiceImports.
+    """
+
+    namespaces: list[str] = []
+    inside: list[str] = []
+    api: list[OpenPort] = []
+    published: list[OpenPort] = []
+    imports: dict[str, list[OpenPort]] = {}
+
+
 class _Container(View, frozen=True):
     ports: tuple[ContainerPort, ...] = ()
 
@@ -81,6 +116,14 @@ class Pod(View, frozen=True):
     metadata: ObjectMeta = ObjectMeta()
     spec: _PodSpec = _PodSpec()
     status: _PodStatus = _PodStatus()
+
+    def host_ports(self) -> list[HostPort]:
+        """Return the ports that the pod publishes on its node, unless it has finished."""
+        spec = self.spec
+        if not spec.node_name or self.status.phase in ("Succeeded", "Failed"):
+            return []
+        ports = (p for c in (*spec.containers, *spec.init_containers) for p in c.ports)
+        return [HostPort(spec.node_name, p.protocol, p.host_port) for p in ports if p.host_port]
 
     def identity(self) -> PodIdentity | None:
         """Return the pod's identity for NetworkPolicies; None if it has no IP of its own.
@@ -105,9 +148,16 @@ class PolicySnapshot(View, frozen=True):
         namespaces: Their labels.
         pods: As the API server has them.
         sandboxes: As this node's agent has reported them, before their status shows an address.
+        fences: Empty if no namespace is fenced.
     """
 
     policies: list[NetworkPolicy] = []
     namespaces: dict[str, dict[str, str]] = {}
     pods: list[PodIdentity] = []
     sandboxes: list[PodIdentity] = []
+    fences: Fences = msgspec.field(default_factory=Fences)
+
+    @property
+    def has_rules(self) -> bool:
+        """Whether the cluster has a NetworkPolicy or a fenced namespace."""
+        return bool(self.policies or self.fences.namespaces)

@@ -15,7 +15,14 @@ from wherry.api.conditions import find
 from wherry.api.errors import ForbiddenError, NotFoundError
 from wherry.api.kinds import CLUSTER_ROLE, ENDPOINT_SLICE, Kind
 from wherry.api.objects import EndpointSlice, Meta, Service
-from wherry.api.objects.cluster_link import CLUSTER_LINK, FIRST_PORT, LOCAL, OWNER, ClusterLink
+from wherry.api.objects.cluster_link import (
+    CLUSTER_LINK,
+    FIRST_PORT,
+    LOCAL,
+    OWNER,
+    TUNNEL_RANGE,
+    ClusterLink,
+)
 from wherry.api.objects.service import IMPORT_LABEL
 from wherry.control.explanation import BROKEN, WAITING, Ref, Step
 from wherry.explain.packet import network_policy, overlay
@@ -27,7 +34,6 @@ from wherry.proxy.policy.isolation import EGRESS
 SERVICE_IMPORT: Final = Kind("multicluster.x-k8s.io", "v1beta1", "ServiceImport", "serviceimports")
 _SERVICE_EXPORT: Final = Kind("multicluster.x-k8s.io", "v1beta1", "ServiceExport", "serviceexports")
 _SOURCE_CLUSTER: Final = "multicluster.kubernetes.io/source-cluster"
-_TUNNELS: Final = "198.18.0.0/15"
 
 
 def _list_cluster_links(reader: CachedReader) -> Sequence[ClusterLink]:
@@ -130,8 +136,8 @@ def _cluster_link_steps(
     )
     if egress.state == BROKEN:
         helps = (
-            f"add an egress rule for the ports {FIRST_PORT} to 65535, with the ipBlocks {_TUNNELS} "
-            f"and {address}/32, the gateway node's address in the pod network"
+            f"add an egress rule for the ports {FIRST_PORT} to 65535, with the ipBlocks "
+            f"{TUNNEL_RANGE} and {address}/32, the gateway node's address in the pod network"
         )
         yield replace(egress, helps=helps)
         return
@@ -156,7 +162,7 @@ def _cluster_link_steps(
     )
     helps = (
         f"if it fails in {link.metadata.name}: a NetworkPolicy there must admit the ipBlocks "
-        f"{_TUNNELS} and its gateway nodes' addresses in the pod network, and the pod must not be "
-        "STRICT"
+        f"{TUNNEL_RANGE} and its gateway nodes' addresses in the pod network, and the pod must "
+        "not be STRICT"
     )
     yield Step("link", WAITING, "OtherCluster", text, helps, (ref,), node=gateway)

@@ -1,0 +1,94 @@
+"""What the pod x/a of a fenced namespace may dial; the tier `netns` asks the kernel."""
+
+from typing import Any
+
+import msgspec
+import pytest
+
+from support.objects.policies import pod, policy_object
+from wherry.api.objects import EndpointSlice, Node, Service
+from wherry.proxy.policy.fence import fenced_groups, summarize_fences
+from wherry.proxy.policy.open_connections import Connections, forbidden_connections
+from wherry.proxy.policy.views import HostPort, NetworkPolicy, PolicySnapshot
+
+NODE = "192.0.2.2"
+OTHER = "10.244.2.3"
+GATEWAY = "10.244.2.1"
+PODS = [
+    pod("x/a", "10.244.1.2"),
+    pod("z/a", OTHER, node="node-2"),
+    pod("z/foreign-range", "172.20.0.5", node="node-2"),
+]
+
+
+def service(key: str, address: str, node_port: int = 0, **spec: Any) -> Service:
+    namespace, name = key.split("/")
+    spec |= {"clusterIPs": [address], "ports": [{"port": 80, "nodePort": node_port}]}
+    meta = {"namespace": namespace, "name": name}
+    return msgspec.convert({"metadata": meta, "spec": spec}, Service)
+
+
+def import_slice(namespace: str, port: int) -> EndpointSlice:
+    meta = {"namespace": namespace, "labels": {"kubernetes.io/service-name": "far"}}
+    body = {"endpoints": [{"addresses": [GATEWAY]}], "ports": [{"port": port}]}
+    return msgspec.convert({"metadata": meta, **body}, EndpointSlice)
+
+
+def is_open(dialled: str, server: str = "", policy: tuple[str, str] | None = None) -> bool:
+    status = {"addresses": [{"type": "InternalIP", "address": NODE}]}
+    nodes = [msgspec.convert({"metadata": {"name": "node-2"}, "status": status}, Node)]
+    services = [
+        service("x/own", "10.96.1.1", 30001, selector={"pod": "a"}),
+        service("x/stale", "10.96.1.2", 30002),
+        service("x/far", "10.96.1.3"),
+        service("z/far", "10.96.1.4"),
+    ]
+    imports = [import_slice("x", 63001), import_slice("z", 63002)]
+    fences = summarize_fences({"x"}, nodes, services, [], imports, [HostPort("node-2", "TCP", 25)])
+    policies = [msgspec.convert(policy_object(*policy), NetworkPolicy)] if policy else []
+    snapshot = PolicySnapshot(policies, {"x": {"ns": "x"}, "z": {}}, PODS, fences=fences)
+    groups = fenced_groups(snapshot, "node-1", [], ["10.244.0.0/16", "10.96.0.0/12"])
+    address, _, port = dialled.partition(":")
+    final, _, final_port = (server or dialled).partition(":")
+    made = Connections("tcp", "10.244.1.2", address, int(port), final, int(final_port))
+    return not list(forbidden_connections([made], groups, []))
+
+
+@pytest.mark.parametrize(
+    ("dialled", "server", "expected"),
+    [
+        ("203.0.113.1:443", "", True),
+        (f"{NODE}:22", "", False),
+        (f"{NODE}:25", "", True),
+        (f"{NODE}:30001", "", True),
+        (f"{NODE}:30002", f"{OTHER}:80", False),
+        ("10.244.9.9:80", "", False),
+        ("172.20.0.5:80", "", False),
+        ("169.254.1.1:80", "", False),
+        ("224.0.0.251:5353", "", False),
+        ("10.96.1.3:80", f"{GATEWAY}:63001", True),
+        ("10.96.1.3:80", "198.18.0.1:62417", True),
+        (f"{GATEWAY}:63001", "", True),
+        ("10.96.1.4:80", "198.18.0.1:62418", False),
+        (f"{GATEWAY}:63002", "", False),
+    ],
+)
+def test_destination_is_open_or_closed(dialled: str, server: str, *, expected: bool) -> None:
+    assert is_open(dialled, server) == expected
+
+
+@pytest.mark.parametrize(
+    ("key", "spec", "expected"),
+    [
+        ("x/p", "egress: [{}], ingress: [{}]", False),
+        ("z/p", "ingress: [{}]", True),
+        ("z/p", "ingress: [{from: [{namespaceSelector: {matchLabels: {ns: x}}}]}]", True),
+        ("z/p", "ingress: [{from: [{ipBlock: {cidr: 10.244.1.0/24}}], ports: [{port: 80}]}]", True),
+        ("z/p", "ingress: [{ports: [{port: 81}]}]", False),
+        ("z/p", "ingress: [{from: [{podSelector: {}}]}]", False),
+        ("z/p", "podSelector: {matchLabels: {pod: b}}, ingress: [{}]", False),
+        ("z/p", "policyTypes: [Egress], ingress: [{}]", False),
+    ],
+)
+def test_only_the_servers_policy_admits(key: str, spec: str, *, expected: bool) -> None:
+    assert is_open(f"{OTHER}:80", policy=(key, spec)) == expected
