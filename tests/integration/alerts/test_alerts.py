@@ -163,6 +163,6 @@ def test_a_lost_node_is_reported_beside_500_broken_objects(cluster, client, web)
         == 201
     )
     assert until(lambda: web.body("Broken: node/lost"), "the node").startswith(
-        "node/lost has been unreachable"
+        "node/lost is not ready, or cannot be reached"
     )
     assert len(web.titles("crowd")) == 10

@@ -7,12 +7,14 @@ from unittest.mock import Mock
 import pytest
 
 from support.controllers.why_reader import MemoryReader
-from wherry.alerts.alert_text import format_alert_text
-from wherry.alerts.decide import CLUSTER, AlertCause
+from wherry.alerts import master_checks
+from wherry.alerts.alert_text import cause_from_problem, format_alert_text
+from wherry.alerts.decide import CLUSTER, Alert, AlertCause, DueNotification
+from wherry.alerts.message import format_message
 from wherry.alerts.scanner import scan_nodes, scan_objects
 from wherry.alerts.settings import AlertSettings
 from wherry.api.errors import UnavailableError
-from wherry.api.kinds import DEPLOYMENT
+from wherry.api.kinds import DEPLOYMENT, POD
 from wherry.control.explanation import BROKEN, Ref
 from wherry.explain.answer import Answer, Evidence
 from wherry.explain.problem_scan import SurveyProblem
@@ -92,6 +94,37 @@ def worded(answer, *values):
     return format_alert_text(
         SurveyProblem(answer, (), "key"), AlertCause("", "key", "web", ""), reader, logs=True
     )
+
+
+def test_without_logs_a_message_has_only_fixed_sentences_and_names():
+    """Every text field of an answer may quote an Event, a status or a probe."""
+    secret = "redis-cli -a hunter2"
+    texts = dict.fromkeys(("helps", "next", "probe", "logs", "error", "container", "part"), secret)
+    clue = Evidence("change", secret, is_cause=True, output=(secret,))
+    quoting = {**texts, "evidence": (clue,), "output": (secret,), "checked": (secret,)}
+    for reason, expected in (("ProbeFailed", "fails a probe"), (secret, "does not work")):
+        pod = Answer(Ref(POD, "cache", "shop"), BROKEN, reason, secret, **quoting)
+        problem = SurveyProblem(pod, (CRASH.about,), "key")
+        reader = CachedReader(MemoryReader([]))
+        cause = cause_from_problem("", problem, reader)
+        assert format_alert_text(problem, cause, reader, logs=False).splitlines() == [
+            f"pod/cache {expected}.",
+            "Affects deployment/web.",
+            "What helps: run 'wherry why -n shop' for the cause and the remedy.",
+        ]
+        for phase in ("firing", "ended"):
+            late = format_message([DueNotification(Alert(cause, 0.0, phase), "firing")])
+            assert late.body.startswith(f"pod/cache {expected}.")
+
+
+def test_without_logs_a_masters_check_quotes_no_other_program():
+    rows = [("addon-backup", "restic: rest:hunter2@nas refuses"), ("disk", "only 90Mi free")]
+    checks = [{"topic": topic, "status": "WARNING", "message": text} for topic, text in rows]
+    causes = master_checks.causes_from_status({"checks": checks}, "m1")
+    backup, disk = (master_checks.without_quotes(each).body for each in causes)
+    assert backup.startswith("The check 'addon-backup' fails on the masters.")
+    assert "hunter2" not in backup
+    assert disk.startswith("only 90Mi free.")
 
 
 def test_a_message_begins_with_its_cause():

@@ -5,6 +5,7 @@ Begin with `decide.py`, which decides when a problem becomes an alert and which 
     scanner            finds the problems that `wherry why -A` shows, in the caches of
                        `cluster_cache`
     alert_text         turns such a problem into an alert's text, and hides Secret values
+    own_words          the fixed sentences of an alert that may quote nothing
     master_checks      turns the failing checks of `wherry status` into causes of alerts
     notifier           keeps the alerts in a Secret, and sends the messages that are due
     message            formats those messages

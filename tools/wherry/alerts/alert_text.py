@@ -1,7 +1,8 @@
 """Turns a problem of `wherry why -A` into an alert's text, hiding Secret values. Pure.
 
-A program may print its password, and a failed probe may quote it. So whatever the Secrets of the
-object's namespace hold is hidden, wherever it stands in the text.
+Without the setting `logs`, the text quotes nothing (`own_words.py`). With it, the text is that of
+`wherry why`. A program may print its password, and a failed probe may quote it. So whatever the
+Secrets of the object's namespace hold is hidden, wherever it stands in the text.
 """
 
 import re
@@ -13,6 +14,7 @@ import msgspec
 
 from wherry.alerts.decide import BACKUPS, CLUSTER, AlertCause
 from wherry.alerts.message import strip_url_secrets, truncate_body
+from wherry.alerts.own_words import describe_answer, why_remedy
 from wherry.api.kinds import LEASE, NAMESPACE, POD, SECRET
 from wherry.control.explanation import Ref
 from wherry.explain.answer import Answer, as_sentence, printable_line, walk_answers
@@ -81,13 +83,18 @@ def format_alert_text(
 ) -> str:
     """Return the text of a problem's alert, with Secret values hidden; "" if they cannot be.
 
-    With `logs`, the text includes the container's last log lines.
+    Only with `logs`, the text quotes Events, probes and the container's last log lines.
     """
+    if not logs:
+        causes, _ = split_causes_and_effects(problem.answer)
+        own = dict.fromkeys(map(describe_answer, causes or [problem.answer]))
+        lines = [*own, *_affected_object_lines(problem), why_remedy(problem.answer.about.namespace)]
+        return truncate_body("\n".join(lines))
     answer = with_evidence(problem.answer, reader)
     causes, effects = split_causes_and_effects(answer)
     lines = [line for each in (*causes, *effects) if each.cause for line in _answer_lines(each)]
     lines += _affected_object_lines(problem)
-    output = [line for each in walk_answers(answer) if logs for line in output_lines(each)]
+    output = [line for each in walk_answers(answer) for line in output_lines(each)]
     names = " ".join(
         [cause.title, *(f"{each.kubectl_name} {each.container}" for each in walk_answers(answer))]
     )

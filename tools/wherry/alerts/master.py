@@ -192,6 +192,8 @@ class _AlertsProcess:
                 reports, self._status, self._clock.now()
             )
             causes = [*master_checks.causes_from_status(self._status, name), *others]
+        if not self._settings.logs:
+            causes = [*map(master_checks.without_quotes, causes)]
         if self._objects is None:
             return causes, UnobservedScope(frozenset({*unread, OBJECTS, NODES}))
         found, unknown = self._objects.latest_observations()

@@ -13,6 +13,7 @@ import msgspec
 
 from wherry.alerts.decide import AlertCause
 from wherry.alerts.message import strip_url_secrets, truncate_body
+from wherry.alerts.own_words import describe_check
 from wherry.api.objects.problems import LEASE_NAMESPACE, NODE_PROCESSES, Impact, Problem
 from wherry.explain.answer import as_sentence
 from wherry.explain.cluster.process_problems import REASON as PROCESS_PROBLEM
@@ -59,6 +60,13 @@ def causes_from_status(status: Mapping[str, Any], master: str) -> list[AlertCaus
         body = strip_url_secrets(text)
         causes.append(AlertCause(source, key, title, truncate_body(body), "", source, topic))
     return causes
+
+
+def without_quotes(cause: AlertCause) -> AlertCause:
+    """Return the cause of a failing check without the text of other programs that it may have."""
+    return msgspec.structs.replace(
+        cause, body=describe_check(cause.source, cause.reason, cause.body)
+    )
 
 
 def _is_alerted_elsewhere(row: Mapping[str, str]) -> bool:

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from wherry.alerts.decide import DueNotification
+from wherry.alerts.own_words import describe_reason, why_remedy
 from wherry.api.times import format_time
 
 MAX_BODY: Final = 1800
@@ -54,12 +55,12 @@ def format_message(notifications: Sequence[DueNotification], body: str = "") -> 
     if good:
         return AlertMessage(_format_title(notifications[0]), lasted, good)
     cause = alert.cause
-    ask = f"wherry why -n {cause.namespace}" if cause.namespace else "wherry why -A"
+    brief = describe_reason(cause.subject, cause.reason)
     if alert.phase == "ended":
         return AlertMessage(
-            _format_title(notifications[0]), f"{cause.body or f'{cause.reason}.'}\n{lasted}", good
+            _format_title(notifications[0]), f"{cause.body or brief}\n{lasted}", good
         )
-    body = body or cause.body or f"{cause.reason}: run '{ask}' for cause and remedy."
+    body = body or cause.body or f"{brief}\n{why_remedy(cause.namespace)}"
     return AlertMessage(_format_title(notifications[0]), f"{body}\nSince {since}.", good)
 
 
