@@ -7,4 +7,5 @@ treated differently. To add one, list it in `catalogue.py`.
     cluster_objects  what such a function gets
     api_reading      reads the objects from this master's API server
     routes           the routes, Gateways, classes and Services
+    fences           the fenced namespaces
 """

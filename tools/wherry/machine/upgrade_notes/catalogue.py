@@ -8,13 +8,11 @@ import msgspec
 from wherry.api.errors import UnavailableError
 from wherry.machine.upgrade_notes import routes
 from wherry.machine.upgrade_notes.cluster_objects import ClusterObjects
+from wherry.machine.upgrade_notes.fences import fence_notes
 
 NoteSource = Callable[[ClusterObjects], Iterable[str]]
 """Yields whole lines, each of which begins with "this upgrade"."""
-SOURCES: Final[Sequence[NoteSource]] = (
-    routes.ingress_notes,
-    routes.pool_notes,
-)
+SOURCES: Final[Sequence[NoteSource]] = (routes.ingress_notes, routes.pool_notes, fence_notes)
 
 
 def cluster_notes(objects: ClusterObjects, sources: Sequence[NoteSource] = SOURCES) -> list[str]:
