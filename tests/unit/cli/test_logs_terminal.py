@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 
 import pytest
 
@@ -35,3 +36,13 @@ def test_a_terminal_gets_only_text_tabs_and_colours(capfd, text: str, shown: str
     as_json = printed(capfd, text, "json")
     assert json.loads(as_json)["message"] == text
     assert as_json.removesuffix("\n").isprintable()
+
+
+@pytest.mark.parametrize("filler", [" ", "x", "日", "\t", "\x1b[31m "])
+def test_a_long_line_cannot_wrap_into_another_pods_name(capfd, monkeypatch, filler: str) -> None:
+    monkeypatch.setenv("COLUMNS", "40")
+    for count in range(40):
+        first, *rest = printed(capfd, f"{filler * count}db c all is well").splitlines()
+        assert all(row.startswith("  | ") for row in rest)
+        for row in (first, *rest):
+            assert len(re.sub("\x1b.*?m", "", row).replace("日", "..").expandtabs()) <= 40

@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+import shutil
 import sys
 from collections import deque
 from collections.abc import Sequence
@@ -43,6 +44,9 @@ _CONTROL: Final = re.compile(
 )
 """A colour, or else a control character other than a tab. Those of Unicode reorder a line."""
 _RESET: Final = "\x1b[0m"
+_PIECE: Final = re.compile(rf"{_COLOUR}|.")
+_CONTINUED: Final = "  | "
+_TAB: Final = 8
 
 
 def _parse_time_ns(text: str) -> int:
@@ -131,6 +135,9 @@ class _LogPrinter:
             stamps = self.timestamps
             wide = self.namespace == ALL_NAMESPACES
             texts = [format_text(x, raw=raw, timestamps=stamps, namespace=wide) for x in lines]
+            if self.is_terminal and not raw:
+                columns = shutil.get_terminal_size().columns
+                texts = [fold_for_terminal(text, columns) for text in texts]
             data = "".join(texts).encode()
         # A pager may not read for minutes, and the nodes' answers must not time out meanwhile.
         await asyncio.to_thread(click.echo, data, nl=False)
@@ -236,6 +243,34 @@ def escape_for_terminal(text: str) -> str:
     text = text.removesuffix("\r")  # of a container with a terminal
     safe = _CONTROL.sub(lambda found: found[1] or found[0].encode("unicode_escape").decode(), text)
     return safe + _RESET if "\x1b" in safe and not safe.endswith(_RESET) else safe
+
+
+def fold_for_terminal(line: str, columns: int) -> str:
+    """Break an escaped line before the terminal would, and mark the rows that continue it.
+
+    Otherwise a pod could fill a row, and begin the next one with another pod's name. Terminals
+    differ on the width of characters beyond ASCII, so each of those counts as two cells.
+    """
+    if len(line) <= columns and line.isascii() and "\t" not in line:
+        return line
+    pieces = []
+    used = 0
+    for piece in _PIECE.findall(line):
+        if used + _cells(piece, used) > columns and used > len(_CONTINUED):
+            pieces.append(f"\n{_CONTINUED}")
+            used = len(_CONTINUED)
+        pieces.append(piece)
+        used += _cells(piece, used)
+    return "".join(pieces) + "\n"
+
+
+def _cells(piece: str, column: int) -> int:
+    """Return the most cells that a character or a colour takes at `column`."""
+    if piece == "\t":
+        return _TAB - column % _TAB
+    if len(piece) > 1:
+        return 0
+    return 1 if piece.isascii() else 2
 
 
 def _escape_json(line: bytes) -> bytes:
