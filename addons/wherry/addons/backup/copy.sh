@@ -11,7 +11,8 @@
 #   swap     the volume          moves the volume's files to .wherry-restore/NAME, and those in
 #
 # It ends with a report in the termination message, which is `Report` of copy_pods.py as JSON.
-# Only tests set ROOT.
+# restic runs with the root directory JAIL, and reaches the command SSH through two named pipes.
+# Only tests set ROOT, or leave JAIL out.
 # shellcheck disable=SC2016  # jq and awk have variables of their own
 set -eu
 cd "${ROOT:-/}"
@@ -36,7 +37,7 @@ finish() {
 }
 trap finish EXIT
 # restic removes its lock when it gets the signal.
-trap 'kill "$child" || true; wait; exit 143' TERM
+trap 'kill "$child" || true; wait "$child" || true; exit 143' TERM
 
 # Tells whether $1 more bytes and $2 more files leave 16 % free. Agents evict pods below 15 %.
 has_room() {
@@ -47,7 +48,12 @@ has_room() {
 }
 
 run() {
-  printf %s "$password" | restic --quiet --cache-dir="$tmp/cache" "$@" &
+  if [ -n "${SSH:-}" ]; then
+    rm -f ssh/to ssh/from
+    mkfifo ssh/to ssh/from
+    $SSH < ssh/to > ssh/from &
+  fi
+  printf %s "$password" | ${JAIL:+chroot "$JAIL"} restic --quiet --cache-dir="$tmp/cache" "$@" &
   child=$!
   while [ -n "$watched" ] && kill -0 "$child" 2> /dev/null; do
     has_room 0 0 || { touch "$tmp/full"; kill "$child" || true; }

@@ -14,7 +14,7 @@ from typing import Any, Final, Literal
 import msgspec
 import orjson
 
-from wherry.addons.backup.restic import FILES, Restic, repository_flags, summarize_output
+from wherry.addons.backup.restic import FILES, Restic, ssh_command, summarize_output
 from wherry.addons.backup.views import TaskError, is_node_usable
 from wherry.api.clock import Clock
 from wherry.api.errors import NotFoundError
@@ -30,6 +30,8 @@ UNREADABLE: Final = 3
 DAMAGED: Final = 4
 """The script's exit code when it has restored only some of the files."""
 _SCRIPT: Final = (files(__package__) / "copy.sh").read_text()
+_JAIL_SCRIPT: Final = (files(__package__) / "jail.sh").read_text()
+_JAIL: Final = "/jail"
 _START_S: Final = 600.0
 _POLL_S: Final = 0.1
 _NO_IMAGE_S: Final = 60.0
@@ -125,6 +127,7 @@ def render_pod(
 
     The volume's user can replace a directory by a link while the pod works in it. So the step that
     moves files gets nothing of the repository, and only the step that saves may write to a share.
+    restic itself runs in a jail.
     """
     spec = template["spec"]
     what = step.variables["STEP"]
@@ -134,9 +137,7 @@ def render_pod(
         restic = Restic({})
     (container,) = spec["containers"]
     container["command"] = ["sh", "-c", _SCRIPT, "copy"]
-    container["args"] = repository_flags(
-        restic.repository, restic.data, lambda n: f"{_FILES_AT}/{n}"
-    )
+    container["args"] = []
     container["env"] = [{"name": key, "value": value} for key, value in step.variables.items()] + [
         {"name": key, "valueFrom": {"secretKeyRef": {"name": VOLUMES_SECRET, "key": key}}}
         for key in restic.environment
@@ -165,11 +166,54 @@ def render_pod(
         share = {"path": restic.repository, "type": "Directory"}
         add_volume_mount("share", "/repository", {"hostPath": share}, read_only=not saving)
         container["args"].append("--repo=/repository")
+    if what not in ("swap", "look"):
+        _confine_restic(spec, restic)
     host = hashlib.sha256(f"{step.claim_uid} {step.node}".encode()).hexdigest()[:12]
     return {
         "metadata": {"name": name, "labels": {POD_LABEL: step.claim_uid}},
         "spec": spec | {"nodeName": step.node, "hostname": f"wherry-{host}"},
     }
+
+
+def _confine_restic(spec: dict[str, Any], restic: Restic) -> None:
+    """Let restic run in a read-only root directory that has no file with the location's login.
+
+    If the volume's user swaps a directory for a link between restic's look at it and its reading,
+    restic saves the link's target as that user's files. In the container's own root, that could be
+    /proc/self/environ or the SSH key. The jail has no /proc, and ssh runs outside it.
+    """
+    (container,) = spec["containers"]
+    mounts = container["volumeMounts"]
+    spec["volumes"] += [
+        {"name": "jail", "emptyDir": {"medium": "Memory", "sizeLimit": "256Mi"}},
+        {"name": "jail-tmp", "emptyDir": {}},
+    ]
+    hosts = [each for each in mounts if each["name"] == "hosts"]
+    spec.setdefault("initContainers", []).append(
+        {
+            "name": "jail",
+            "image": container["image"],
+            "command": ["sh", "-c", _JAIL_SCRIPT],
+            "terminationMessagePolicy": "FallbackToLogsOnError",
+            "volumeMounts": [{"name": "jail", "mountPath": _JAIL}, *hosts],
+        }
+    )
+    inside = [each for each in mounts if each["name"] in ("data", "in-place", "share")]
+    inside.append({"name": "jail-tmp", "mountPath": "/tmp"})  # noqa: S108  # of the jail
+    container["env"].append({"name": "JAIL", "value": _JAIL})
+    if "ca.crt" in restic.data:
+        secret = {"secretName": VOLUMES_SECRET, "items": [{"key": "ca.crt", "path": "ca.crt"}]}
+        spec["volumes"].append({"name": "ca", "secret": secret})
+        inside.append({"name": "ca", "mountPath": _FILES_AT, "readOnly": True})
+        container["args"].append(f"--cacert={_FILES_AT}/ca.crt")
+    if ssh := ssh_command(restic.repository, restic.data, lambda name: f"{_FILES_AT}/{name}"):
+        spec["volumes"].append({"name": "ssh", "emptyDir": {}})
+        mounts.append({"name": "ssh", "mountPath": "/ssh"})
+        inside.append({"name": "ssh", "mountPath": "/ssh", "readOnly": True})
+        container["env"].append({"name": "SSH", "value": ssh})
+        container["args"].append("--option=sftp.command=/bin/sh /bin/to-ssh")
+    mounts.append({"name": "jail", "mountPath": _JAIL, "readOnly": True})
+    mounts += [each | {"mountPath": _JAIL + each["mountPath"]} for each in inside]
 
 
 class BackupPodRunner:

@@ -45,18 +45,25 @@ def repository_flags(
     `path` maps a key of the Secret to the file that holds its value.
     """
     flags = [f"--cacert={path('ca.crt')}"] if "ca.crt" in keys else []
-    if repository.startswith("sftp:") and "ssh-key" in keys:
-        if repository.startswith("sftp://"):
-            url = urlsplit(repository)
-            user = f"-l {url.username} " if url.username else ""
-            target = f"-p {url.port or 22} {user}{url.hostname}"
-        else:
-            target = repository.split(":")[1]
-        ssh = f"ssh -i {path('ssh-key')} -oBatchMode=yes -oServerAliveInterval=60"
-        if "known_hosts" in keys:
-            ssh += f" -oUserKnownHostsFile={path('known_hosts')}"
-        flags.append(f"--option=sftp.command={ssh} {target} -s sftp")
+    if ssh := ssh_command(repository, keys, path):
+        flags.append(f"--option=sftp.command={ssh}")
     return flags
+
+
+def ssh_command(repository: str, keys: Collection[str], path: Callable[[str], str]) -> str:
+    """Return the command that speaks SFTP with `repository`; "" if that is of another kind."""
+    if not (repository.startswith("sftp:") and "ssh-key" in keys):
+        return ""
+    if repository.startswith("sftp://"):
+        url = urlsplit(repository)
+        user = f"-l {url.username} " if url.username else ""
+        target = f"-p {url.port or 22} {user}{url.hostname}"
+    else:
+        target = repository.split(":")[1]
+    ssh = f"ssh -i {path('ssh-key')} -oBatchMode=yes -oServerAliveInterval=60"
+    if "known_hosts" in keys:
+        ssh += f" -oUserKnownHostsFile={path('known_hosts')}"
+    return f"{ssh} {target} -s sftp"
 
 
 def summarize_output(output: str) -> str:

@@ -281,6 +281,38 @@ def test_ctrl_c_while_restore_lists_backups_changes_nothing(volume: Backups) -> 
         volume.lab("start", "master-1", "addon-backup")
 
 
+def is_any_open(files: list[Path]) -> bool:
+    named = {each.name: each for each in files}
+    for descriptor in Path("/proc").glob("[0-9]*/fd/*"):
+        with contextlib.suppress(OSError):
+            if (file := named.get(descriptor.readlink().name)) and descriptor.samefile(file):
+                return True
+    return False
+
+
+def test_a_directory_that_becomes_a_link_leads_restic_to_no_login(volume: Backups) -> None:
+    """The large files keep restic busy between its listing of the directory and `environ`."""
+    volume.deploy("node-1", claim={"backup.wherry.io/stop": "false"})
+    folder = volume.path("data") / "folder"
+    folder.mkdir()
+    large = [folder / f"{number:02}-large" for number in range(16)]
+    for path in large:
+        with path.open("wb") as file:
+            file.truncate(600 << 20)
+    (folder / "environ").write_text("mine")
+    with subprocess.Popen(volume.command("volume", "backup", "data")) as backup:
+        until(lambda: is_any_open(large[:10]) or backup.poll() is not None, "restic's first files")
+        assert backup.poll() is None
+        folder.rename(folder.with_name("moved"))
+        folder.symlink_to("/proc/self")
+        backup.wait()
+    listed = volume.restic("snapshots", "--json", f"--host={volume.kubectl.namespace}/data")
+    saved = [each for each in json.loads(listed.stdout) if "kind=files" in each["tags"]]
+    assert saved
+    for snapshot in saved:
+        assert "RESTIC_" not in volume.restic("dump", snapshot["id"], "/data/folder/environ").stdout
+
+
 @pytest.mark.needs("ssh", "ssh-keygen")
 @pytest.mark.parametrize("protocol", ["s3", "sftp", "restic"])
 def test_backup_and_restore_work_with_each_repository_type(

@@ -43,7 +43,8 @@ def test_each_backup_step_gets_write_access_only_to_mounts_it_needs(
     step: str, mounts: dict[str, bool]
 ) -> None:
     (container,) = rendered(step, SECRET | {"RESTIC_REPOSITORY": b"/mnt/nas"})["containers"]
-    assert {m["name"]: m["readOnly"] for m in container["volumeMounts"][3:]} == mounts
+    outside = [m for m in container["volumeMounts"][3:] if not m["mountPath"].startswith("/jail")]
+    assert {m["name"]: m["readOnly"] for m in outside} == mounts
     assert (len(container["env"]) == 1) == (step in ("swap", "look"))
 
 
@@ -59,11 +60,21 @@ def test_the_container_that_reads_the_volume_cannot_read_the_password() -> None:
     spec = rendered("save", SECRET)
     (container,) = spec["containers"]
     names = [each["name"] for each in container["env"]]
-    assert names == ["STEP", "RESTIC_REPOSITORY", "AWS_SECRET_ACCESS_KEY"]
-    (files,) = (volume["secret"] for volume in spec["volumes"] if "secret" in volume)
-    assert [item["key"] for item in files["items"]] == ["ca.crt"]
+    assert names == ["STEP", "RESTIC_REPOSITORY", "AWS_SECRET_ACCESS_KEY", "JAIL"]
+    secrets = (volume["secret"] for volume in spec["volumes"] if "secret" in volume)
+    assert {item["key"] for each in secrets for item in each["items"]} == {"ca.crt"}
     assert {"name": "data", "mountPath": "/data", "readOnly": True} in container["volumeMounts"]
     assert "hunter" not in json.dumps(spec)
+
+
+@pytest.mark.parametrize(("step", "reads"), [("save", True), ("fetch", False)])
+def test_restics_root_is_read_only_and_lacks_the_ssh_key(step: str, *, reads: bool) -> None:
+    spec = rendered(step, SECRET | {"RESTIC_REPOSITORY": b"sftp:me@nas:/v", "ssh-key": b"KEY"})
+    mounts = (
+        each for each in spec["containers"][0]["volumeMounts"] if "/jail" in each["mountPath"]
+    )
+    inside = {each["name"]: each.get("readOnly", False) for each in mounts}
+    assert inside == {"jail": True, "data": reads, "jail-tmp": False, "ca": True, "ssh": True}
 
 
 @pytest.mark.parametrize(

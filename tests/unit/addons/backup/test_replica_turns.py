@@ -62,7 +62,9 @@ class Database(Cluster):
         await self.create(
             kinds.NODE, {"metadata": {"name": "n1", "labels": {HOSTNAME: "n1"}}, "status": READY}
         )
-        template = {"spec": {"containers": [{"volumeMounts": []}], "volumes": []}}
+        template = {
+            "spec": {"containers": [{"image": "restic", "volumeMounts": []}], "volumes": []}
+        }
         meta = {"name": "wherry-backup", "namespace": backup.NAMESPACE}
         await self.create(kinds.POD_TEMPLATE, {"metadata": meta, "template": template})
         for name in ROLES:
