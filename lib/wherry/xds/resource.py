@@ -12,6 +12,15 @@ LISTENER: Final = ENVOY + "config.listener.v3.Listener"
 ROUTES: Final = ENVOY + "config.route.v3.RouteConfiguration"
 INBOUND: Final = "inbound"
 """The name of a pod's own listener, routes and cluster."""
+FENCED: Final = "fenced"
+"""Pilot's mark for the fence of a namespace. It appears in three keys of routes:
+
+    FENCED, NAME               what replaces the routes NAME outside their namespace's own pods
+    UID, FENCED                says that this pod is fenced
+    UID, FENCED|NAMESPACE      names its namespace
+
+Relays of earlier releases pass none of them on.
+"""
 ADS: Final = {"ads": {}, "resource_api_version": "V3", "initial_fetch_timeout": "0s"}
 """The config source ADS without a timeout, so that Envoy uses nothing before all that it needs
 has come."""
@@ -36,6 +45,11 @@ class ResourceKey(NamedTuple):
         """
         pod, kind, name = text.split(" ", 2)
         return cls(pod, ENVOY + kind, name)
+
+
+def fence_marks(namespace: str) -> tuple[str, str]:
+    """Return the names of the two route tables that mark a pod of a fenced `namespace`."""
+    return FENCED, f"{FENCED}|{namespace}"
 
 
 def typed_config(kind: str, **fields: Any) -> Json:

@@ -11,6 +11,9 @@ A cluster that changes stays warming until its endpoints come again, so they fol
 
 A pod's own routes hold its policies. If Envoy refuses them, it would go on with older ones that may
 allow more, so it gets routes that match no request.
+
+Routes hold the values of headers, and a sidecar shows them to its pod. So a fenced pod gets plain
+substitutes for the routes of other namespaces.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -24,7 +27,17 @@ from wherry.wire.xds.discovery_pb2 import (
     Packed,
     Resource,
 )
-from wherry.xds.resource import CLUSTER, ENDPOINTS, INBOUND, LISTENER, ROUTES, SECRET, ResourceKey
+from wherry.xds.resource import (
+    CLUSTER,
+    ENDPOINTS,
+    FENCED,
+    INBOUND,
+    LISTENER,
+    ROUTES,
+    SECRET,
+    ResourceKey,
+    fence_marks,
+)
 
 Store = Mapping[ResourceKey, Resource]
 """The resources that a node has, each named as Envoy knows it."""
@@ -97,7 +110,13 @@ class DeltaSession:
         """Mark the changed or removed resources `keys` for sending, if this Envoy subscribes."""
         for pod, kind, name in keys:
             one = self._types.get(kind)
-            if one and pod in ("", self._pod) and (kind in _WILDCARD or name in one.versions):
+            if one and (pod, kind, name) == (self._pod, ROUTES, FENCED):
+                one.changed.update(one.versions)
+            if (
+                one
+                and pod in ("", FENCED, self._pod)
+                and (kind in _WILDCARD or name in one.versions)
+            ):
                 one.changed.add(name)
 
     def responses(self, store: Store) -> Iterator[DeltaDiscoveryResponse]:
@@ -151,13 +170,20 @@ class DeltaSession:
         return response
 
     def _find_resource(self, kind: str, name: str, store: Store) -> Resource | None:
-        found = store.get(ResourceKey(self._pod, kind, name)) or store.get(
-            ResourceKey("", kind, name)
-        )
+        owners = [self._pod, ""]
+        if kind == ROUTES and self._is_beyond_fence(name, store):
+            owners.insert(1, FENCED)
+        found = next(filter(None, (store.get(ResourceKey(e, kind, name)) for e in owners)), None)
         if found is None and kind in (ENDPOINTS, ROUTES):
             # Deleted since Envoy heard of it. Something that stayed warming would hold up all else.
             return None if self._types[kind].versions[name] else _empty_resource(kind, name)
         return found
+
+    def _is_beyond_fence(self, routes: str, store: Store) -> bool:
+        """Tell whether the pod is fenced, and `routes`, as `...|NAMESPACE/NAME`, are another's."""
+        marks = fence_marks(routes.rpartition("|")[2].partition("/")[0])
+        is_fenced, is_own = (ResourceKey(self._pod, ROUTES, mark) in store for mark in marks)
+        return is_fenced and not is_own
 
     def _resend_endpoints(self, clusters: Iterable[str]) -> None:
         endpoints = self._types.get(ENDPOINTS, _Subscription())

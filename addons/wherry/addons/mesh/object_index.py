@@ -21,13 +21,20 @@ from wherry.addons.mesh.views import (
 from wherry.api import kinds
 from wherry.api.gateway import HTTP_ROUTE, HttpRoute, Reference
 from wherry.api.kinds import Kind
-from wherry.api.objects import Decoder, EndpointSlice, Service
+from wherry.api.objects import Decoder, EndpointSlice, ObjectMeta, Service, View, fence
 from wherry.api.objects.service import SERVICE_NAME_LABEL, derived_name
 
 Topic = tuple[str, ...]
 _IMPORT: Final = ("multicluster.x-k8s.io", "ServiceImport")
+
+
+class _Namespace(View, frozen=True):
+    metadata: ObjectMeta = ObjectMeta()
+
+
 DECODERS: Final[Mapping[Kind, Callable[[bytes], Any]]] = {
     kinds.POD: MeshPod.decode,
+    kinds.NAMESPACE: Decoder(_Namespace),
     kinds.SERVICE: Decoder(Service),
     kinds.ENDPOINT_SLICE: Decoder(EndpointSlice),
     kinds.CONFIG_MAP: Decoder(MeshConfigMap),
@@ -157,6 +164,9 @@ def _index_keys(view: Any) -> Iterator[Topic]:
                 yield "selector", meta.namespace, *min(view.spec.selector.items())
         case EndpointSlice():
             yield "slices", f"{meta.namespace}/{meta.labels.get(SERVICE_NAME_LABEL)}"
+        case _Namespace():
+            if fence.is_fenced(meta.labels):
+                yield "fence", meta.name
         case MeshConfigMap():
             yield ("settings",)
         case HttpRoute():

@@ -55,6 +55,32 @@ def service_resources(objects: ObjectIndex, service: Service) -> Resources:
             yield from _service_port_listeners(objects, service, port)
 
 
+def route_substitutes(objects: ObjectIndex, service: Service) -> Iterator[Json]:
+    """Yield the route tables that fenced pods of other namespaces get in place of the users'."""
+    if service.spec.type == "ExternalName" or selection.why_no_listener(service):
+        return
+    for port in (each for each in service.spec.ports if each.protocol == "TCP"):
+        plain = selection.default_routes(service, port)
+        if selection.routes_for_port(objects, service, port) not in (None, plain):
+            yield _route_table(service, port, plain)
+
+
+def _route_table(service: Service, port: ServicePort, routes: list[Json]) -> Json:
+    routes = [one for each in routes for one in route_parts.with_idempotent_retries(each)]
+    if service.spec.session_affinity == "ClientIP":
+        routes = [
+            each | {"route": each["route"] | {"hash_policy": [_BY_CLIENT]}}
+            if "route" in each
+            else each
+            for each in routes
+        ]
+    name = str(RouteTarget(service.metadata.key, port.port))
+    # An application that passes a response on must not pass on the leave to repeat a request.
+    return shared_envoy_config.route_table(
+        name, routes, response_headers_to_remove=[shared_envoy_config.RETRY_HEADER]
+    )
+
+
 def _service_port_listeners(objects: ObjectIndex, service: Service, port: ServicePort) -> Resources:
     name = str(RouteTarget(service.metadata.key, port.port))
     sticky = service.spec.session_affinity == "ClientIP"
@@ -64,21 +90,7 @@ def _service_port_listeners(objects: ObjectIndex, service: Service, port: Servic
             _OUTBOUND, name, max_connect_attempts=3, hash_policy=by_client
         )
     else:
-        routes = [one for each in routes for one in route_parts.with_idempotent_retries(each)]
-        if sticky:
-            routes = [
-                each | {"route": each["route"] | {"hash_policy": [_BY_CLIENT]}}
-                if "route" in each
-                else each
-                for each in routes
-            ]
-        # An application that passes a response on must not pass on the leave to repeat a request.
-        yield (
-            ROUTES,
-            shared_envoy_config.route_table(
-                name, routes, response_headers_to_remove=[shared_envoy_config.RETRY_HEADER]
-            ),
-        )
+        yield ROUTES, _route_table(service, port, routes)
         fault = extension("fault", "filters.http.fault.v3.HTTPFault")
         handler = shared_envoy_config.http_connection_manager(
             _OUTBOUND, name, parse_mesh_options(objects), fault

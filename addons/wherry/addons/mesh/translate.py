@@ -14,7 +14,7 @@ from wherry.addons.mesh.object_index import ObjectIndex, Topic
 from wherry.addons.mesh.settings import parse_mesh_options
 from wherry.api import Json
 from wherry.api.kinds import Kind
-from wherry.xds.resource import CLUSTER, SECRET, ResourceKey
+from wherry.xds.resource import CLUSTER, FENCED, ROUTES, SECRET, ResourceKey, fence_marks
 
 _UNITS: Final = ("service", "pod", "address", "identity", "settings", "object")
 _BASE: Final = ("base",)
@@ -82,10 +82,15 @@ class Translator:
         match unit:
             case ("service", key) if service := objects.get_service(key):
                 resources += outbound.service_resources(objects, service)
+                for table in outbound.route_substitutes(objects, service):
+                    found.resources[ResourceKey(FENCED, ROUTES, table["name"])] = table
             case ("pod", key) if (pod := objects.get_pod(key)) and pod.meshed and pod.node:
                 uid = pod.metadata.uid
                 found.node = pod.node
                 resources += inbound.build_pod_resources(objects, pod)
+                if objects.find("fence", pod.metadata.namespace):
+                    marks = fence_marks(pod.metadata.namespace)
+                    resources += [(ROUTES, {"name": mark}) for mark in marks]
             case ("address", ip) if (pod := objects.pod_by_ip(ip)) and pod.meshed:
                 resources += outbound.pod_ip_resources(objects, ip, pod)
             case ("identity", identity):

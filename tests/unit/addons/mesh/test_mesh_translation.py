@@ -337,7 +337,9 @@ def test_clusterset_host_name_resolves_to_the_service_import(kind):
     before = found.resources
     imported = f"outbound|80||shop/{derived_name('web')}"
     found.put(obj(kind, "web", spec))
-    ((key, table),) = [(k, v) for k, v in found.resources.items() if before[k] != v]
+    ((key, table),) = [
+        (k, v) for k, v in found.resources.items() if k.pod != "fenced" and before[k] != v
+    ]
     assert key.name == table["virtual_hosts"][0]["routes"][0]["route"]["cluster"] == imported
     assert found.verdicts(kind, "web") == []
 
@@ -439,7 +441,9 @@ def test_policies_and_routes_of_http_leave_the_listeners_alone():
     before = found.resources
     get = "rules: [{}, {to: [{operation: {methods: [GET]}}]}]"
     found.put(virtual(f"{TO_WEB}, timeout: 1s"), obj("AuthorizationPolicy", "a", get))
-    assert {key.type for key, each in found.resources.items() if before[key] != each} == {ROUTES}
+    assert {key.type for key, each in found.resources.items() if before.get(key) != each} == {
+        ROUTES
+    }
 
 
 VARIANTS = [

@@ -2,7 +2,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: "wherry:mesh"}
 rules:
-  - {apiGroups: [""], resources: [pods, services], verbs: [list, watch]}
+  - {apiGroups: [""], resources: [namespaces, pods, services], verbs: [list, watch]}
   - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
   - {apiGroups: [gateway.networking.k8s.io], resources: [httproutes], verbs: [list, watch]}
   - {apiGroups: [gateway.networking.k8s.io], resources: [httproutes/status], verbs: [patch]}

@@ -77,7 +77,11 @@ def routes_for_port(objects: ObjectIndex, service: Service, port: ServicePort) -
         )
     if not shared_envoy_config.is_http(port):
         return None
-    action = route_parts.weighted_route_action(
-        [{"name": str(route_parts.RouteTarget(key, port.port)), "weight": 1}]
-    )
+    return default_routes(service, port)
+
+
+def default_routes(service: Service, port: ServicePort) -> list[Json]:
+    """Return the Envoy routes that send every request to the Service port's own endpoints."""
+    target = route_parts.RouteTarget(service.metadata.key, port.port)
+    action = route_parts.weighted_route_action([{"name": str(target), "weight": 1}])
     return [{"name": "default", "match": {"prefix": "/"}, "route": action}]
