@@ -319,6 +319,20 @@ def test_source_ranges_hold_at_every_entrance(to, port, allowed, unlisted) -> No
     assert (f"do not include {unlisted}" in format_path(found)) == bool(unlisted)
 
 
+def test_a_fence_stops_a_connection_into_another_namespace() -> None:
+    def moved(obj: Json) -> Json:
+        return obj | {"metadata": obj["metadata"] | {"namespace": "other"}}
+
+    meta = {"name": "shop", "labels": {"wherry.io/fenced": "true"}}
+    fenced = {"apiVersion": "v1", "kind": "Namespace", "metadata": meta}
+    far = moved(o.running("far", "10.244.2.9", "b", 8080))
+    assert follow(fenced).state == "fine"
+    stopped = follow(fenced, far, to="10.244.2.9", port=8080)
+    assert [step.reason for step in stopped.steps if step.state == "broken"] == ["Fenced"]
+    admits = moved(policy("p", podSelector={}, ingress=[{}]))
+    assert follow(fenced, far, admits, to="10.244.2.9", port=8080).state == "fine"
+
+
 def test_ipv6_connection_is_traced() -> None:
     client = o.running("client", "fd00::5", "a")
     web = o.running("web", "fd00::7", "a", 8080)

@@ -529,6 +529,10 @@ class _ConnectionTracer:
                     overlay.tunnel_address(client.node, server.address, reader) or client.address,
                     pod,
                 )
+            if direction == EGRESS and (
+                fenced := network_policy.check_fence(client, server, self._protocol, port, reader)
+            ):
+                return fenced
             return [
                 network_policy.check_network_policies(
                     direction, seen, server, self._protocol, port, reader

@@ -10,7 +10,7 @@ from typing import Final
 
 from wherry.api import Json
 from wherry.api.kinds import NAMESPACE, NETWORK_POLICY, POD
-from wherry.api.objects import LabelSelector, Meta
+from wherry.api.objects import LabelSelector, Meta, fence
 from wherry.control.explanation import BROKEN, FINE, WAITING, Fix, Ref, Step, Write
 from wherry.explain import fix
 from wherry.explain.foreign.other_writers import foreign_policy
@@ -139,6 +139,36 @@ def check_network_policies(
                 node=node,
             )
     return _denied_step(direction, own.pod, peer, found, what, (protocol, port), reader, dns=dns)
+
+
+def check_fence(
+    client: ConnectionEnd, server: ConnectionEnd, protocol: str, port: int, reader: CachedReader
+) -> list[Step]:
+    """Return the step at which the fence of the client's namespace stops it, if it does."""
+    if client.pod is None or server.pod is None or client.pod.spec.host_network:
+        return []
+    namespace = client.pod.metadata.namespace
+    if namespace == server.pod.metadata.namespace:
+        return []
+    if not fence.is_fenced(_namespace_labels(namespace, reader, guess=True)):
+        return []
+    if server.pod.spec.host_network:
+        if any((p.protocol, p.host_port) == (protocol, port) for p in server.pod.ports):
+            return []
+        helps = "declare the port in that pod, or publish it with a node port"
+    elif find_isolating_policies(server.pod, INGRESS, reader, client.pod):
+        return []  # the step for its ingress tells whether they admit the client
+    else:
+        helps = (
+            f"add a NetworkPolicy in namespace {server.pod.metadata.namespace} that admits "
+            f"namespace {namespace}, and also the pod's other clients"
+        )
+    text = f"namespace {namespace} is fenced, and no NetworkPolicy admits {client} to {server}"
+    return [
+        Step(
+            "egress", BROKEN, "Fenced", text, helps, (Ref(NAMESPACE, namespace),), node=client.node
+        )
+    ]
 
 
 def _denied_step(
