@@ -127,3 +127,38 @@ def test_each_log_line_is_returned_once_despite_file_and_agent_faults(own_lab: L
     kubectl("create", "namespace", "shop")
     assert search() == []
     assert search("--all-namespaces", "--selector=half", "--tail=5") == found[-5:]
+
+
+def test_a_guest_reads_no_archived_line_from_before_the_grant(own_lab: Lab, tmp_path):
+    kubectl = Kubectl(debian_build(), own_lab.kubeconfig, "guests")
+    wherry = [sys.executable, "-m", "wherry.cli"]
+
+    def lines(kubeconfig) -> set[str]:
+        done = call([*wherry, "logs", "-n", "guests", "-o", "raw", "--kubeconfig", kubeconfig])
+        return set(done.stdout.split())
+
+    def run(name: str) -> None:
+        script = f"trap exit TERM; echo {name}; sleep 3600 & wait"
+        kubectl("run", name, "--image=busybox", "--", "sh", "-c", script)
+        until(lambda: name in lines(own_lab.kubeconfig), f"the line of {name}")
+
+    kubectl("create", "namespace", "guests")
+    until(lambda: kubectl.printed("get", "serviceaccount", "default"), "the ServiceAccount")
+    run("running")
+    run("before")
+    kubectl("delete", "pod", "before")
+    add = [
+        "user",
+        "add",
+        "guest",
+        "-n",
+        "guests",
+        "--role=view",
+        "--kubeconfig",
+        own_lab.kubeconfig,
+    ]
+    (tmp_path / "guest").write_text(call([*wherry, *add]).stdout)
+    run("after")
+    kubectl("delete", "pod", "after")
+    assert lines(tmp_path / "guest") == {"running", "after"}
+    assert lines(own_lab.kubeconfig) == {"running", "before", "after"}
