@@ -365,7 +365,9 @@ def test_new_owner_of_a_reused_namespace_name_gets_no_old_objects(shop, tmp_path
     assert "not in the history" in shop.undo("cm/plans", code=2, kubeconfig=carol)
     path = f"/history/at/{then}/api/v1/namespaces/{shop.name}/configmaps"
     with type(shop.client)(carol) as own:
-        assert "plans" not in str(own.request("GET", path))
+        with pytest.raises(Exception, match="yours begins at"):
+            own.request("GET", path)
+        assert "plans" not in str(own.request("GET", path.replace(str(then), str(shop.now()))))
         with pytest.raises(Exception, match="at the cluster scope"):
             own.request("GET", f"{path}?former=true")
     assert "was recreated by" in shop.undo(code=3)
@@ -377,9 +379,9 @@ def test_new_owner_of_a_reused_namespace_name_gets_no_old_objects(shop, tmp_path
 def test_restricted_user_can_undo_without_gaining_privileges(shop, tmp_path):
     outward = service("out", externalIPs=["192.0.2.99"])
     shop.apply(outward, secret("db", "hunter2"), binding("boss", "admin"))
-    shop.delete("svc/out", "secret/db", "rolebinding/boss")
     shop.patch(f"ns/{shop.name}", FENCED)
     bob = shop.add_user(f"bob-{shop.name}", "edit", tmp_path / "bob")
+    shop.delete("svc/out", "secret/db", "rolebinding/boss")
     shop.patch("quota/wherry-fence", {"spec": {"hard": {"pods": "3"}}})
     with type(shop.client)(bob) as own:
         own.apply(deployment("web"), namespace=shop.name)

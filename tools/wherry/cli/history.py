@@ -126,7 +126,8 @@ async def _show_object_history(flags: HistoryCommandFlags, word: str, name: str)
             place = f' in the namespace "{namespace}"' if namespace else ""
             begins = format_moment(span.since, None)
             raise NotFoundError(
-                f'{kind.qualified} "{name}"{place} is not in the history, which begins at {begins}'
+                f'{kind.qualified} "{name}"{place} is not in the history, which begins at '
+                f"{begins}, or when you got the right to list that kind"
             )
 
 

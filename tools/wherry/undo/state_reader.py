@@ -260,6 +260,7 @@ class _UndoStateReader:
             target_change.check_not_in_gap(target, cause, span)
             return cause
         begins = format_moment(span.trimmed.get(target.namespace, span.since), None)
+        begins += ", or when you got the right to list that kind"
         if not changes:
             place = f" in namespace {target.namespace}" if target.namespace else ""
             raise NotFoundError(f"{target}{place} is not in the history, which begins at {begins}")
