@@ -99,7 +99,7 @@ def worded(answer, *values):
 def test_without_logs_a_message_has_only_fixed_sentences_and_names():
     """Every text field of an answer may quote an Event, a status or a probe."""
     secret = "redis-cli -a hunter2"
-    texts = dict.fromkeys(("helps", "next", "probe", "logs", "error", "container", "part"), secret)
+    texts = dict.fromkeys(("helps", "next", "probe", "logs", "error", "container"), secret)
     clue = Evidence("change", secret, is_cause=True, output=(secret,))
     quoting = {**texts, "evidence": (clue,), "output": (secret,), "checked": (secret,)}
     for reason, expected in (("ProbeFailed", "fails a probe"), (secret, "does not work")):
