@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncGenerator
 from contextlib import aclosing, suppress
+from typing import Protocol
 from urllib.parse import quote, urlencode
 
 import orjson
@@ -14,7 +15,6 @@ from wherry.api.log_search import ALL_NAMESPACES, ALL_PODS, CURRENT_SINCE, LogQu
 from wherry.api.objects import Decoder, ObjectMeta, View
 from wherry.api.objects.pod_network import CONNECT, SOCKETS, WRITTEN
 from wherry.apiserver.access.gate import AuthGate, require_authorized
-from wherry.apiserver.history.grants import GrantTimes
 from wherry.apiserver.metrics import RequestMetrics
 from wherry.apiserver.tunnel.agent_dialer import (
     AgentAddress,
@@ -73,6 +73,18 @@ class _Metadata(View, frozen=True):
 _decode_metadata = Decoder(_Metadata)
 
 
+class Grants(Protocol):
+    """Tells since when users hold their rights; `history/grants.py` implements it."""
+
+    async def catch_up(self, user: User) -> None:
+        """Wait until `since` knows the latest grants to `user`."""
+        ...
+
+    async def since(self, user: User, asked: RequestAttributes) -> int:
+        """Return since when `user` may make the request `asked`, in Unix microseconds."""
+        ...
+
+
 class PodStreams:
     """Serves the pod subresources `log`, `exec`, `attach` and `portforward` through the agents."""
 
@@ -82,7 +94,7 @@ class PodStreams:
         dialer: Dialer,
         metrics: RequestMetrics,
         gate: AuthGate,
-        grants: GrantTimes | None = None,
+        grants: Grants | None = None,
     ) -> None:
         self._grants = grants
         self._gate = gate
