@@ -272,6 +272,28 @@ def test_weights_split_90_to_10(mesh: Mesh):
     assert 218 <= seen["200 reviews-v2"] <= 382  # five standard deviations
 
 
+def test_a_fenced_sidecar_reaches_what_admits_it_without_that_namespaces_routes(mesh: Mesh):
+    def ask(url: str) -> set[str]:
+        return set(
+            json.loads(tenant("exec", "own", "-c", "main", "--", "python3", "-c", COUNT, url, "1"))
+        )
+
+    labels = {"istio-injection": "enabled", "wherry.io/fenced": "true"}
+    apply(mesh.plain, obj("v1", "Namespace", "tenant", {}, labels=labels))
+    tenant = Kubectl(debian_build(), mesh.lab.kubeconfig, "tenant")
+    until(lambda: tenant.printed("get", "resourcequota/wherry-fence", "sa/default"), "the fence")
+    aborts = {"abort": {"httpStatus": 418, "percentage": {"value": 100}}}
+    route = virtual_service("details", fault=aborts, route=[{"destination": {"host": "details"}}])
+    admits = {"podSelector": {"matchLabels": {"app": "details"}}, "ingress": [{}]}
+    policy = obj("networking.k8s.io/v1", "NetworkPolicy", "all", admits)
+    with applied(mesh.library, route, policy), applied(tenant, pod("own", container(*SLEEP))):
+        ready(tenant, "own")
+        mesh.answers(DETAILS, "418")
+        until(lambda: ask(DETAILS) == {"200 details-v1"}, "the plain route")
+        assert not any(each.startswith("200") for each in ask(RATINGS))
+    mesh.answers(DETAILS, "200")
+
+
 def test_injected_delay_and_retry_policy_take_effect(mesh: Mesh):
     def took_s() -> float:
         began = time.perf_counter()
