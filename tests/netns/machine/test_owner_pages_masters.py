@@ -65,9 +65,10 @@ def test_commands_of_the_machines_page_work_as_documented(machines: Machines) ->
 
     page.section = "Join nodes and masters"
     token = master.run("cat", "/var/lib/wherry/join.token").strip()
-    page.type(node, "wherry install --join 192.168.1.10 --token T", pipx=pipx, TOKEN=token)
+    write(node, "/root/join.token", token)
+    page.type(node, "wherry install --join 192.168.1.10 --token-file join", pipx=pipx)
     write(second, "/root/token", page.type(master, "sudo wherry token create"))
-    page.type(second, "wherry install --join 192.168.1.10 --token-", pipx=pipx, FILE="token")
+    page.type(second, "wherry install --join 192.168.1.10 --token-file F", pipx=pipx, FILE="token")
     has_voters(master, MASTER.name, NODE_2.name)
 
     page.section = "Remove a node"
@@ -105,7 +106,7 @@ def test_commands_of_the_machines_page_work_as_documented(machines: Machines) ->
     assert "192.168.56.21" in page.type(master, "sudo wherry install --address auto")
     page.type(node, "sudo wherry install --apiserver", NEW="192.168.56.21")
     move(node, "192.168.56.22")
-    words = {"MASTER": "192.168.56.21", "TOKEN": token, "NEW": "192.168.56.22"}
+    words = {"MASTER": "192.168.56.21", "NEW": "192.168.56.22"}
     page.type(node, "sudo wherry install --join MASTER", **words)
     wait(lambda: "192.168.56.22" in master.kubectl("get", "nodes", "-owide"), "the moved node")
     node.destroy()
