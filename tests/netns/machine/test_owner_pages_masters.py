@@ -111,6 +111,12 @@ def test_commands_of_the_machines_page_work_as_documented(machines: Machines) ->
     wait(lambda: "192.168.56.22" in master.kubectl("get", "nodes", "-owide"), "the moved node")
     node.destroy()
 
+    page.section = "Reinstall a node"
+    assert page.type(master, "sudo wherry token create --node", NODE=node.guest.name)
+    page.section = "Remove a node"
+    page.type(master, "kubectl delete node", NODE=node.guest.name)
+    assert "accepted again" in page.type(master, "wherry undo", NODE=node.guest.name)
+
     page.section = "Uninstall"
     page.block(master)
     assert "wherry" not in master.run("sh", "-c", "systemctl list-timers; ls -R /etc/systemd")
