@@ -56,8 +56,8 @@ def installation(system: System) -> str:
 def test_settings_survive_upgrade_and_rollback_on_masters_and_nodes(machines: Machines) -> None:
     master = machines.found(*FLAGS, revision=released.LAST)
     there_and_back(machines, master)
-    machines.install(master)
     node = machines.join(master, NODE, revision=released.LAST)
+    machines.install(master)
     there_and_back(machines, node)
     machines.install(master, revision=released.LAST)
 

@@ -157,8 +157,6 @@ def test_settings_are_changed_as_the_manual_says(three: Machines) -> None:
     for target in targets:
         Path(target).write_bytes(Path(source).read_bytes())
     until(lambda: "alice" in whoami(three, "m3", "secret"), "m3 accepts the token")
-    tokens.write_text(tokens.read_text() + "abcdef.0123456789abcdef,system:bootstrap:abcdef,x\n")
-    type_on(three, "m2", reported(three, "the join token of").partition("run on m2: ")[2])
     agree(three)
 
     for name in names:

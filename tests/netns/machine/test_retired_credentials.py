@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from support.clusters.master_hosts import Machines, machines
-from support.clusters.rotation import bearer, join_token, leak, rotate
+from support.clusters.rotation import leak, rotate
 from support.clusters.watched import MASTERS, Owner
 from support.waiting import until
 
@@ -21,9 +21,7 @@ def steal(made: Machines, credential: str) -> Callable[[str], bool]:
         pki = leak(made, "m1")
         shown = f"--cert {pki}/admin.crt --key {pki}/admin.key"
     else:
-        token = bearer(join_token(made, "m1"))
-        if credential == "service-account":
-            token = until(lambda: made.kubectl("m1", "create", "token", "default"), "a token")
+        token = until(lambda: made.kubectl("m1", "create", "token", "default"), "a token")
         shown = f"-H 'Authorization: Bearer {token}'"
     curl = f"curl -sk --noproxy '*' -m 60 -o /dev/null -w %{{http_code}} {shown}"
     return lambda name: made.shell(name, f"{curl} {made.server(name)}/apis || true") == "200"
@@ -35,7 +33,7 @@ def restore(made: Machines, name: str, *flags: str):
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("credential", ["token", "service-account", "ca"])
+@pytest.mark.parametrize("credential", ["service-account", "ca"])
 def test_a_revoked_credential_returns_only_by_force(tmp_path: Path, credential: str) -> None:
     with machines(tmp_path, 4) as made:
         owner = Owner(made)
@@ -52,7 +50,7 @@ def test_a_revoked_credential_returns_only_by_force(tmp_path: Path, credential: 
         made.stop("m3")
         shutil.copytree(made.data("m3"), tmp_path / "copy", ignore=shutil.ignore_patterns("*.sock"))
         owner.start("m3")
-        rotate(made, "m1", credential, *(() if credential == "token" else ("--grace=0s",)))
+        rotate(made, "m1", credential, "--grace=0s")
 
         made.kill("m3")
         shutil.rmtree(made.data("m3"))

@@ -40,8 +40,8 @@ def start_first(made: Machines) -> None:
     made.up("m1", "--role", "master", "--name", "m1", "--address", made.address("m1"))
 
 
-def become_node(made: Machines, name: str) -> None:
-    made.done(name, *made.join_words(name, join_token(made, "m1"), "m1"))
+def become_node(made: Machines, name: str, token: str = "") -> None:
+    made.done(name, *made.join_words(name, token or join_token(made, "m1"), "m1"))
     made.up(name, "--runtime", "hollow")
     until(lambda: made.kubectl("m1", "get", "node", name) and not made.not_ready("m1"), name)
 
@@ -78,6 +78,8 @@ def test_a_leaked_kubeconfig_and_join_token_are_refused(made: Machines) -> None:
     assert signed.count("system:node:m2") == 2
     assert "wherry.io/rotation" not in made.kubectl("m1", "get", "node", "m2", "-o=yaml")
 
+    assert code(made, "m1", token) == "401"  # it had the hash of the old CA
+    token = bearer(join_token(made, "m1"))
     assert code(made, "m1", token) == "200"
     rotate(made, "m1", "token")
     assert code(made, "m1", token) == "401"
@@ -103,7 +105,7 @@ def test_rotation_waits_for_an_offline_node_or_the_node_must_rejoin(made: Machin
     assert "On m2, which may still trust" in rotate(made, "m1", "ca", NOW, "--skip-node=m2")
     assert (made.data("m1") / "pki/ca.crt").read_text().count("BEGIN") == 1
     (made.data("m2") / "pki/ca.crt").unlink()
-    become_node(made, "m2")
+    become_node(made, "m2", made.token("m1", "--node", "m2"))
     until(lambda: made.kubectl("m1", "get", "--raw", "/api/v1/nodes/m2/proxy/pods"), "m2 serves")
 
     config = made.data("m1").with_name("config")
