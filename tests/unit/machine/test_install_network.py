@@ -106,6 +106,7 @@ def test_the_plan_of_an_upgrade_begins_with_what_will_close(wanted):
     for line, topic in zip(lines, topics, strict=False):
         assert line.startswith("this upgrade closes")
         assert topic in line
+    assert any("ends the lasting join token" in line for line in lines)
     for facts in (FACTS, upgrading(replace(NEIGHBOUR, admits_only_members=True))):
         assert "closes" not in " ".join(map(do.describe, plan_install(wanted, facts)))
 

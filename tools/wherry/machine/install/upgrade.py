@@ -57,9 +57,6 @@ def closing_notes(wanted: DesiredInstallation, facts: MachineFacts) -> Iterator[
             "this upgrade closes the node ports and external IPs of load balancers to clients "
             "outside their loadBalancerSourceRanges"
         )
-    if wanted.master:
-        yield "this upgrade ends the lasting join token; join.token gets a new one every day"
-        yield "this upgrade makes 'kubectl delete node' revoke that machine's certificates"
     if "ingress" in wanted.addons:
         yield "this upgrade closes the node ports of the shared ingress; use its ports 80 and 443"
     if facts.firewall and installed.record and installed.record.firewall:
@@ -67,6 +64,9 @@ def closing_notes(wanted: DesiredInstallation, facts: MachineFacts) -> Iterator[
             f"this upgrade closes the ports of agent, tunnel and Raft in {facts.firewall.tool} to "
             "all machines but the cluster's"
         )
+    if wanted.master:
+        yield "this upgrade ends the lasting join token; join.token gets a new one every day"
+        yield "this upgrade makes 'kubectl delete node' revoke that machine's certificates"
     yield from facts.cluster_notes
 
 
