@@ -326,6 +326,17 @@ async def test_servicelbs_labels_choose_the_nodes(c: Cluster) -> None:
 
 
 @story
+async def test_a_misspelt_pool_key_or_an_address_of_a_pool_selects_that_pool(c: Cluster) -> None:
+    assert "there is no address pool 'lan'" in await c.ask(
+        "a", {"metallb.io/adress-pool": "lan"}, 1
+    )
+    await c.create(CONFIG_MAP, CONFIG, data={"addresses.lan": "192.0.2.20-192.0.2.22"})
+    assert await c.shown("a") == "192.0.2.20"
+    assert await c.ask("b", {"metallb.universe.tf/pool-name": "lan"}, 2) == "192.0.2.21"
+    assert await c.ask("c", {FIXED: "192.0.2.22"}, 3) == "192.0.2.22"
+
+
+@story
 async def test_service_that_names_a_pool_waits_for_it_and_has_it_alone(c: Cluster) -> None:
     private = {"metallb.io/address-pool": "private"}
     assert "add the key addresses.private" in await c.ask("db", private, 5432)

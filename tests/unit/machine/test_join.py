@@ -256,7 +256,7 @@ def test_the_name_of_a_node_that_is_ready_is_refused(tmp_path: Path) -> None:
             await joining(cluster, tmp_path / "second").run("n1")
         assert str(refused.value) == (
             "a node n1 is Ready already, at 10.0.0.99: choose another --name or, if that machine "
-            "is gone, delete its Node: kubectl delete node n1"
+            "is gone, try again in a minute, when its Node is NotReady"
         )
         assert not (tmp_path / "second").exists()
         for ready in ("Unknown", "False"):  # as after it was installed anew

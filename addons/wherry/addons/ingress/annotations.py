@@ -4,6 +4,7 @@ A protection decides who may reach what. If it is invalid or not supported, the 
 All else is tuning: if it is not understood, the Ingress is served without it, and an Event says so.
 """
 
+import difflib
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -37,6 +38,14 @@ _CORS: Final = {
     "max-age": "1728000",
 }
 """Defaults, by the suffix that follows both `cors-` and `Access-Control-`."""
+_ENFORCED: Final = tuple(
+    PREFIX + name
+    for name in (
+        *("whitelist-source-range", "allowlist-source-range", "denylist-source-range"),
+        *("auth-url", "auth-type", "auth-secret"),
+    )
+)
+"""The protections that a message proposes for a key with a typing error."""
 _LONGEST_S: Final = 999_999
 
 
@@ -161,6 +170,9 @@ def _describe_unsupported(key: str) -> str:
         return f"{key}: only web and websecure are known"
     if key.startswith("ingress.kubernetes.io/"):
         return f"{key} is not supported; write nginx.{key}"
+    for meant in difflib.get_close_matches(key[:320], _ENFORCED, 1, 0.96):
+        if meant != key:
+            return f"{key} is not supported; did you mean {meant}?"
     return keys.describe_unsupported([key])
 
 

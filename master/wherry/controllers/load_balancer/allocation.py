@@ -26,6 +26,7 @@ from wherry.controllers.load_balancer.requested_addresses import (
     ENABLE_LABEL,
     annotated_addresses,
     enabled_nodes,
+    pool_of_address,
     requested_addresses,
     requested_pool,
     sharing_key,
@@ -110,7 +111,7 @@ class AddressAllocator:
             return AddressDecision("NoPoolAddress", obstacle="the pool has only IPv4 addresses")
         if obstacle := why_pool_unknown(service, self._settings):
             return AddressDecision("NoPoolAddress", obstacle=obstacle)
-        name = requested_pool(service)
+        name = requested_pool(service) or pool_of_address(service, self._settings)
         pool = self._pools[name]
         key = NAMED_POOL + name if name else "addresses"
         where = f"the pool {name + ' ' if name else ''}of ConfigMap {CONFIG_MAP_KEY}"

@@ -55,6 +55,7 @@ from wherry.controllers.load_balancer.requested_addresses import (
     ENABLE_LABEL,
     POOL_LABEL,
     metallb_classes,
+    pool_of_address,
     requested_pool,
 )
 from wherry.controllers.load_balancer.settings import (
@@ -235,7 +236,7 @@ def _effective_class(
     if not metallb and is_metallb_class(service.spec.load_balancer_class or ""):
         return POOL
     is_ours = (service.spec.load_balancer_class or settings.default_class) in (NODES, POOL)
-    if is_ours and requested_pool(service):
+    if is_ours and (requested_pool(service) or pool_of_address(service, settings)):
         return POOL
     if OWNER_ANNOTATION in service.metadata.annotations and settings.default_class in (NODES, POOL):
         return service.spec.load_balancer_class or POOL

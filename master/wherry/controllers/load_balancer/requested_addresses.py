@@ -1,5 +1,6 @@
 """Reads a Service's load balancer requests: spec fields, MetalLB's and k3s' metadata. Pure."""
 
+import re
 from collections.abc import Iterable, Sequence
 from typing import Final
 
@@ -12,10 +13,13 @@ from wherry.api.load_balancer import (
 )
 from wherry.api.objects import Node, Service
 from wherry.api.products import METALLB
+from wherry.controllers.load_balancer.settings import LoadBalancerSettings
 from wherry.controllers.views import Deployment
 
 ENABLE_LABEL: Final = "svccontroller.k3s.cattle.io/enablelb"
 POOL_LABEL: Final = "svccontroller.k3s.cattle.io/lbpool"
+_POOL_KEY: Final = re.compile(r"(?i)meta+l+-?b[^/]*/(?!ip-allocated-from-pool$).*po+l.*")
+"""The excepted annotation is MetalLB's note of what it has done, and no request."""
 
 
 def _metallb_annotation(service: Service, name: str) -> str:
@@ -37,8 +41,21 @@ def requested_addresses(service: Service) -> list[str]:
 
 
 def requested_pool(service: Service) -> str:
-    """Return the value of the Service's MetalLB annotation `address-pool`, "" if absent."""
-    return _metallb_annotation(service, METALLB_POOL)
+    """Return the value of the Service's MetalLB annotation `address-pool`, "" if absent.
+
+    A misspelt key counts too. To ignore it would publish the Service at the default addresses.
+    """
+    annotations = sorted(service.metadata.annotations.items())
+    misspelt = (value.strip() for key, value in annotations if _POOL_KEY.fullmatch(key))
+    return _metallb_annotation(service, METALLB_POOL) or next(filter(None, misspelt), "")
+
+
+def pool_of_address(service: Service, settings: LoadBalancerSettings) -> str:
+    """Return the named pool that alone has the address which the Service asks for, or ""."""
+    wanted = requested_addresses(service)
+    if not wanted or wanted[0] in settings.pool:
+        return ""
+    return next((name for name, pool in settings.named_pools.items() if wanted[0] in pool), "")
 
 
 def sharing_key(service: Service) -> str:

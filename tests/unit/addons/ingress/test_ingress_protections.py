@@ -67,6 +67,12 @@ def test_keys_are_judged_by_their_words_under_any_prefix():
     assert [key for key in HARMLESS if not is_served({key: "x"})] == []
 
 
+def test_the_message_about_a_misspelt_key_proposes_the_right_one():
+    misspelt = ingress("ann/a", "a.test", annotations={"whitelist-source-rnage": LAN})
+    said = str(warnings(planned(world(misspelt))))
+    assert f"did you mean {PREFIX}whitelist-source-range?" in said
+
+
 def test_a_switch_for_a_login_is_satisfied_by_the_login_that_a_webhook_has_added():
     assert is_served({"auth.home.arpa/enabled": "true", "auth-url": "http://web/"})
 

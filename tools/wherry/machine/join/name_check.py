@@ -57,6 +57,6 @@ def why_name_taken(node: Mapping[str, Any]) -> str:
     addresses = [a["address"] for a in status.get("addresses") or () if a["type"] == "InternalIP"]
     return (
         f"a node {name} is Ready already, at {', '.join(addresses) or 'an unknown address'}: "
-        "choose another --name or, if that machine is gone, delete its Node: "
-        f"kubectl delete node {name}"
+        "choose another --name or, if that machine is gone, try again in a minute, when its Node "
+        "is NotReady"
     )

@@ -52,7 +52,8 @@ def expiring_user_rows(accounts: Sequence[Json], now: float) -> list[StatusRow]:
             day = format_time(end).partition("T")[0]
             text = (
                 f"the access of {user} {'ends' if end > now else 'ended'} on {day}: run 'wherry "
-                f"user renew {user}' for another year, or 'wherry user remove {user}'"
+                f"user renew {user}' for another year, or 'wherry user remove {user}', which "
+                "also lists the accounts whose tokens the user may still have"
             )
             rows.append(StatusRow("users", Severity.WARNING, text))
     return rows
