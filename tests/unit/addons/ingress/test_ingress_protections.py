@@ -69,7 +69,7 @@ def test_keys_are_judged_by_their_words_under_any_prefix():
 
 def test_the_message_about_a_misspelt_key_proposes_the_right_one():
     misspelt = ingress("ann/a", "a.test", annotations={"whitelist-source-rnage": LAN})
-    said = str(warnings(planned(world(misspelt))))
+    said = str(warnings(planned(world(misspelt)), "ann/a"))
     assert f"did you mean {PREFIX}whitelist-source-range?" in said
 
 
