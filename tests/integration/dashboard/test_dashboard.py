@@ -614,7 +614,8 @@ def test_viewer_role_gets_a_working_page_without_forbidden_data(cluster, viewer)
         expect(page.locator(".w-why")).to_contain_text("2 of 2")
         expect(page.locator(".w-view .w-tools button")).to_have_count(0)
         page.get_by_role("link", name="History").click()
-        expect(page.locator(".w-change").first).to_contain_text("created")
+        # The Deployment is older than the viewer's right, so its creation is not shown.
+        expect(page.locator(".w-change").first).to_contain_text("first seen")
         for url in ("/pods?ns=*", "/?ns=*", "/secrets/shop/db?tab=history", "/nodes?ns=shop"):
             go(page, url + moment)
             expect(page.locator(".w-state"), url).to_contain_text("Forbidden")

@@ -23,6 +23,8 @@ def test_a_master_registers_again_and_a_node_stays_out_until_it_joins(machines: 
 
     token = master.run("cat", "/var/lib/wherry/join.token").strip()
     install = f"wherry install --join {master.guest.address}"
-    typed = f"echo {token} | script -qec '{install}' /dev/null"
+    # The prompt discards what was typed before it appeared.
+    asked = "until grep -qs Token /root/screen; do sleep 0.2; done"
+    typed = f"({asked}; echo {token}) | script -qfec '{install}' /root/screen"
     assert "Token (a master's join.token)" in node.run("sh", "-c", typed, timeout_s=900)
     until(lambda: ready() == {master.guest.name, node.guest.name}, "both Nodes")

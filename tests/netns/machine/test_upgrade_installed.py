@@ -82,7 +82,7 @@ def typed(system: System, step: Step, installer: str = "", copy: str = "") -> st
     """Run a command of the page, and compare what it prints."""
     command = step.command.removeprefix("sudo ").replace(PIPX, installer).replace("OLD", copy)
     command = command.replace(" install", " install --timeout=600")
-    done = system.attempt("bash", "-c", f"exec 2>&1; {command}", timeout_s=900)
+    done = system.attempt("bash", "-c", f"exec 2>&1; export WHERRY_YES=1; {command}", timeout_s=900)
     print(f"$ {command}\n{done.stdout}")
     assert done.returncode == 0
 

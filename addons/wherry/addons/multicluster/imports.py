@@ -37,10 +37,10 @@ from wherry.api import Json
 from wherry.api.conditions import find
 from wherry.api.families import IPV4
 from wherry.api.kinds import CLUSTER_ROLE, ENDPOINT_SLICE, NAMESPACE, SERVICE, Kind
+from wherry.api.link_names import IMPORTS_MANAGER
 from wherry.api.objects import EndpointSlice, ObjectMeta, Service
 from wherry.api.objects.cluster_link import (
     CLUSTER_LINK,
-    IMPORTS_MANAGER,
     LOCAL,
     MAX_OFFERS,
     OWNER,

@@ -15,6 +15,7 @@ from typing import Annotated, Final, Literal
 from msgspec import Meta
 
 from wherry.api.kinds import Kind
+from wherry.api.link_names import TUNNEL_RANGE
 from wherry.api.objects.meta import Condition, ObjectMeta
 from wherry.api.objects.view import View
 
@@ -34,11 +35,7 @@ LOCAL: Final = "local"
 MAX_OFFERS: Final = 1000
 FIRST_PORT: Final = 61000
 """The add-on's ports lie above those that Linux gives to clients, and above node ports."""
-TUNNEL_RANGE: Final = "198.18.0.0/15"
-"""It is not routed on the internet (RFC 2544); each link's tunnel takes a /30 of it."""
 _TUNNELS: Final = IPv4Address(TUNNEL_RANGE.partition("/")[0])
-IMPORTS_MANAGER: Final = "multicluster.wherry.io"
-"""The manager of a ServiceImport's EndpointSlices."""
 
 _LABEL: Final = "[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?"
 _QUALIFIED: Final = rf"({_LABEL}(\.{_LABEL})*/)?[A-Za-z0-9]([-\w.]{{0,61}}[A-Za-z0-9])?"

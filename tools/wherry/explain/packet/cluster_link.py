@@ -14,13 +14,13 @@ from typing import Final
 from wherry.api.conditions import find
 from wherry.api.errors import ForbiddenError, NotFoundError
 from wherry.api.kinds import CLUSTER_ROLE, ENDPOINT_SLICE, Kind
+from wherry.api.link_names import TUNNEL_RANGE
 from wherry.api.objects import EndpointSlice, Meta, Service
 from wherry.api.objects.cluster_link import (
     CLUSTER_LINK,
     FIRST_PORT,
     LOCAL,
     OWNER,
-    TUNNEL_RANGE,
     ClusterLink,
 )
 from wherry.api.objects.service import IMPORT_LABEL

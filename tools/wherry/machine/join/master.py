@@ -181,6 +181,8 @@ class JoinMaster:
             raise UnavailableError(f"{url} cannot read its store: {error}") from error
         secret: dict[str, Any] = orjson.loads(raw)
         sealed = base64.b64decode((secret.get("data") or {}).get(FIELD, ""))
+        if not sealed:  # a node's token
+            raise ConfigError(f"{url} has no keys for the token {ident}; {again}")
         return decrypt_files(sealed, bytes.fromhex(self._token.key), ident)
 
     def _write_shared_files(self, files: Mapping[str, bytes]) -> None:
