@@ -10,6 +10,7 @@ import pytest
 from wherry.client.clock import SystemClock
 from wherry.machine.certificates.key_pairs import KeyPairFiles
 from wherry.machine.init import ClusterInitOptions, initialise_cluster
+from wherry.machine.join.new_token import random_token
 from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.process_plan import PORTS, MachineConfig
 from wherry.machine.rotation.credential_files import create_credential
@@ -38,6 +39,7 @@ def test_rotation_waits_while_the_api_server_accepts_the_old_credential(
     clock = SystemClock()
     pairs = KeyPairFiles(tmp_path / "pki")
     initialise_cluster(ClusterInitOptions(tmp_path, (HOST,), (HOST,)), now_s=clock.now())
+    (tmp_path / "join.token").write_text(random_token(pairs.read("ca")).text)
     files = TlsFiles(*(pairs.path("apiserver", e) for e in ("crt", "key")), pairs.path("ca", "crt"))
     tls = server_context(files, require_client=False)
 

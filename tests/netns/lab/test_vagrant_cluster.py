@@ -48,6 +48,8 @@ def test_a_clone_from_windows_gives_a_cluster_that_survives_a_reload(tmp_path):
             assert message in printed
             assert "The cluster is ready" not in printed
 
+        # The master is provisioned first, and its installer fails while the node blocks the tunnel.
+        host.type("vagrant ssh node -c 'sudo nft delete table ip fault'", project)
         assert up.fits(host.type("vagrant reload --provision", project))
         host.type("vagrant halt && vagrant destroy -f", project)
         assert not (project / ".vagrant/admin.kubeconfig").exists()
