@@ -37,7 +37,6 @@ from wherry.api import Json
 from wherry.api.conditions import find
 from wherry.api.families import IPV4
 from wherry.api.kinds import CLUSTER_ROLE, ENDPOINT_SLICE, NAMESPACE, SERVICE, Kind
-from wherry.api.link_names import IMPORTS_MANAGER
 from wherry.api.objects import EndpointSlice, ObjectMeta, Service
 from wherry.api.objects.cluster_link import (
     CLUSTER_LINK,
@@ -46,6 +45,7 @@ from wherry.api.objects.cluster_link import (
     OWNER,
     ClusterLink,
 )
+from wherry.api.objects.link_names import IMPORTS_MANAGER
 from wherry.api.objects.service import IMPORT_LABEL, SERVICE_NAME_LABEL, derived_name
 from wherry.api.objects.view import null_free
 from wherry.control import guarded

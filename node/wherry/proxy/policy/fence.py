@@ -18,8 +18,8 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from wherry.api.link_names import IMPORTS_MANAGER, TUNNEL_RANGE
 from wherry.api.objects import EndpointSlice, Node, Service
+from wherry.api.objects.link_names import IMPORTS_MANAGER, TUNNEL_RANGE
 from wherry.api.objects.service import SERVICE_NAME_LABEL
 from wherry.proxy.policy.addresses import Addresses, IpRange, contains, parse_range, union
 from wherry.proxy.policy.isolation import AllowedTraffic, AllowList, IsolatedGroup, PolicyResolver

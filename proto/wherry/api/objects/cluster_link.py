@@ -15,7 +15,7 @@ from typing import Annotated, Final, Literal
 from msgspec import Meta
 
 from wherry.api.kinds import Kind
-from wherry.api.link_names import TUNNEL_RANGE
+from wherry.api.objects.link_names import TUNNEL_RANGE
 from wherry.api.objects.meta import Condition, ObjectMeta
 from wherry.api.objects.view import View
 

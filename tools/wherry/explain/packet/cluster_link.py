@@ -14,7 +14,6 @@ from typing import Final
 from wherry.api.conditions import find
 from wherry.api.errors import ForbiddenError, NotFoundError
 from wherry.api.kinds import CLUSTER_ROLE, ENDPOINT_SLICE, Kind
-from wherry.api.link_names import TUNNEL_RANGE
 from wherry.api.objects import EndpointSlice, Meta, Service
 from wherry.api.objects.cluster_link import (
     CLUSTER_LINK,
@@ -23,6 +22,7 @@ from wherry.api.objects.cluster_link import (
     OWNER,
     ClusterLink,
 )
+from wherry.api.objects.link_names import TUNNEL_RANGE
 from wherry.api.objects.service import IMPORT_LABEL
 from wherry.control.explanation import BROKEN, WAITING, Ref, Step
 from wherry.explain.packet import network_policy, overlay
