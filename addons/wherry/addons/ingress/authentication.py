@@ -115,7 +115,7 @@ def _verification(
 ) -> BackendTls | None:
     """Return how an auth server's certificate is verified; None for a Service without `CA_SECRET`.
 
-    Whoever could pose as a server outside the cluster would get the cookies, and decide the logins.
+    A host that posed as a server outside the cluster would get the cookies, and decide the logins.
     """
     secret = meta.annotations.get(CA_SECRET, "").strip()
     if not server.tls or not (server.outside or secret):

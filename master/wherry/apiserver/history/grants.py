@@ -4,7 +4,7 @@ The history has the past of the roles and bindings too, so nothing else is store
 counts against the reader: an object did not exist before its oldest recorded version. A master
 without a history goes by the times in the objects' metadata.
 
-Whoever may do everything may also act as any other user, and so has no such bound.
+A user with all rights may also act as any other user, and so has no such bound.
 """
 
 from collections import OrderedDict
