@@ -265,7 +265,7 @@ def test_weights_split_90_to_10(mesh: Mesh):
     with applied(mesh.library, weights(0, 100), rule):
         until(lambda: mesh.ask(url, 30) == {"200 reviews-v2": 30}, "all to v2")
         apply(mesh.library, weights(90, 10))
-        mesh.answers(url, "200 reviews-v1")
+        until(lambda: "200 reviews-v1" in mesh.ask(url, 30), "some to v1")
         seen = mesh.ask(url, 3000)
     print(seen)
     assert seen.keys() == {"200 reviews-v1", "200 reviews-v2"}
