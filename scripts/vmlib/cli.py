@@ -63,7 +63,7 @@ def make_box() -> None:
 @cli.command()
 @_named
 def check(layout: Layout) -> None:
-    """Try on three machines what must hold before a release; removes them if all of it does.
+    """Try on two machines what must hold before a release; removes them if all of it does.
 
     An hour or two where machines are emulated.
     """

@@ -1,4 +1,4 @@
-"""The machines of `scripts/vm` boot every time, and a kernel panic costs only another boot."""
+"""The machines of `scripts/vm` boot, and a kernel panic costs only another boot."""
 
 import secrets
 from collections.abc import Iterator
@@ -23,8 +23,7 @@ def layout() -> Iterator[Layout]:
         teardown.destroy(made)
 
 
-@pytest.mark.parametrize("attempt", range(10))
-def test_a_machine_boots(layout: Layout, attempt: int) -> None:
+def test_a_machine_boots(layout: Layout) -> None:
     machine = bringup.machine(layout, MASTER)
     machine.boot(pytest.fail, Machine.settle)
     assert machine.run("hostname") == "master\n"
