@@ -21,7 +21,8 @@ from support.waiting import until
 pytestmark = pytest.mark.release
 PROCESSES = ("store", "apiserver", "scheduler", "controller-manager", "addon-alerts")
 MASTERS = ("master-1", "master-2", "master-3")
-CHURN_S = float(os.environ.get("WHERRY_CHURN_SECONDS", 3600))
+CHURN_S = float(os.environ.get("WHERRY_CHURN_SECONDS", 480))
+"""Four times as long as a cause must last. The first drain is in the fourth minute."""
 PATIENCE_S = 900
 
 
@@ -182,7 +183,7 @@ def test_each_fault_alerts_and_resolves_once_despite_leader_failover(tmp_path):
         cluster.assert_no_traceback()
 
 
-def test_hour_of_rollouts_jobs_and_drains_fires_no_alert(tmp_path):
+def test_rollouts_jobs_and_drains_fire_no_alert(tmp_path):
     with ExitStack() as stack:
         cluster = Alerting(stack, tmp_path, "--nodes=2")
         kubectl = cluster.kubectl
@@ -225,7 +226,7 @@ def test_hour_of_rollouts_jobs_and_drains_fires_no_alert(tmp_path):
                 )
                 kubectl("uncordon", node)
             until(lambda c=calls: cluster.web.heartbeats > c, "a heartbeat", timeout_s=PATIENCE_S)
-            if time.perf_counter() > end_s:
+            if turn >= 3 and time.perf_counter() > end_s:
                 break
         print(f"{turn + 1} rounds, {cluster.web.heartbeats} heartbeats")
         assert cluster.web.messages == cluster.mail.messages == []

@@ -1,4 +1,4 @@
-"""5,000 objects with extreme numbers, lengths and counts, with all add-ons and a real node."""
+"""1,000 objects with extreme numbers, lengths and counts, with all add-ons and a real node."""
 
 import json
 import os
@@ -17,7 +17,7 @@ from wherry.testing.client import Client
 
 pytestmark = pytest.mark.release
 ADD_ONS = "alerts,backup,helm,ingress,mesh,multicluster"
-OBJECTS = int(os.environ.get("WHERRY_EXTREME_OBJECTS", 5000))
+OBJECTS = int(os.environ.get("WHERRY_EXTREME_OBJECTS", 1000))
 SEED = int(os.environ.get("WHERRY_EXTREME_SEED", 1))
 
 

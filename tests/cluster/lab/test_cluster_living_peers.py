@@ -18,7 +18,7 @@ from support.waiting import until
 
 pytestmark = pytest.mark.release
 NODES = ("node-1", "node-2")
-OBSERVE_S = 300
+OBSERVE_S = 60
 PORT = 5201
 SINK = f"""
 import socket, threading

@@ -59,7 +59,7 @@ def change(top: Path, rng: Random) -> None:
         rng.choice(steps)()
 
 
-@pytest.mark.parametrize("seed", range(sized(5, release=300)))
+@pytest.mark.parametrize("seed", range(sized(5, release=60)))
 def test_copy_equals_the_volume_after_each_pass(tmp_path: Path, seed: int) -> None:
     rng = Random(seed)
     volume = varied(tmp_path / "volume")

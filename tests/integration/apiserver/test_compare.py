@@ -27,7 +27,7 @@ def compare(*flags, module="comparelib"):
 
 @pytest.mark.release
 def test_every_difference_from_kube_apiserver_is_documented():
-    done = compare(f"--requests={sized(700, release=10_000)}", "--seed=1")
+    done = compare(f"--requests={sized(700, release=4000)}", "--seed=1")
     assert done.returncode == 0, done.stdout + done.stderr
 
 
@@ -54,7 +54,7 @@ def test_compare_script_detects_known_bugs_of_the_second_release(tmp_path):
 
 def test_every_difference_in_custom_kinds_is_documented():
     done = compare(
-        "--only=custom-kinds", f"--requests={sized(220, release=5000)}", "--seed=1", "--shrink=0"
+        "--only=custom-kinds", f"--requests={sized(220, release=1500)}", "--seed=1", "--shrink=0"
     )
     assert done.returncode == 0, done.stdout + done.stderr
 

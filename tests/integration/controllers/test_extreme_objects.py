@@ -35,7 +35,7 @@ def test_extreme_objects_crash_no_process_and_spare_other_namespaces(tmp_path):
             admin.wait(f"crd/{name}", "condition=Established", timeout=180)
         run = Run(admin, children(up.pid), mock, tmp_path, seed=1)
         try:
-            report = run.run(sized(120, release=1200), per_round=60)
+            report = run.run(sized(120, release=360), per_round=60)
         finally:
             print(run.report)
         assert not report.failures

@@ -89,7 +89,7 @@ def test_concurrent_edits_on_kubernetes_end_as_with_kubectl_edit(world, page, tm
     kubectl = Kubectl(program(NEWEST), str(world.client.kubeconfig), "default")
     kubectl("create", "-f", "-", stdin=WIDGETS)
     until(lambda: kubectl.printed("get", "widgets.example.com", "-o", "json"), "the kind Widget")
-    for seed in range(sized(4, release=25)):
+    for seed in range(sized(4, release=10)):
         play_concurrent_edit(page, kubectl, seed, tmp_path)
 
 

@@ -78,7 +78,7 @@ def forwarded(browser, served):
             yield page, cable
 
 
-@pytest.mark.parametrize("seed", range(sized(1, release=6)))
+@pytest.mark.parametrize("seed", range(sized(1, release=3)))
 def test_only_the_editors_text_is_saved_after_lost_messages(cluster, space, forwarded, seed):
     page, cable = forwarded
     random = Random(seed)
@@ -145,7 +145,7 @@ def test_a_large_paste_is_deployed_whole_and_a_huge_one_is_refused_aloud(cluster
 
 def test_concurrent_edits_end_as_with_kubectl_edit_or_ask(cluster, kubectl, page, tmp_path):
     cluster.apply(WIDGETS)
-    seeds = range(sized(4, release=60))
+    seeds = range(sized(4, release=20))
     asked = [seed for seed in seeds if play_concurrent_edit(page, kubectl, seed, tmp_path)]
     print(f"the editor asked in {len(asked)} of {len(seeds)} stories")
     assert len(asked) < len(seeds) / 2

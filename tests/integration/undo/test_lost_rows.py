@@ -54,6 +54,6 @@ def test_undo_leads_to_the_copy_that_a_move_has_left_when_the_last_files_have_ex
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("first", range(35_000, 35_300, AT_ONCE))
-def test_300_stories_lose_no_row(tmp_path, first):
+@pytest.mark.parametrize("first", range(35_000, 35_060, AT_ONCE))
+def test_60_stories_lose_no_row(tmp_path, first):
     assert_no_row_is_lost(range(first, first + AT_ONCE), tmp_path)

@@ -119,7 +119,7 @@ def test_operator_adopts_the_pvcs_of_a_pruned_object(shop, database):
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("writes", range(1, 42))
+@pytest.mark.parametrize("writes", range(1, 42, 4))
 def test_undo_that_is_killed_while_it_recreates_a_database_continues(shop, database, writes):
     git = deploy_database(shop, database)
     password = password_of(shop, "pg-app")

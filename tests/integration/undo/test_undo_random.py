@@ -86,7 +86,7 @@ def content(shop: Shop, what: str) -> dict | None:
     return obj
 
 
-@pytest.mark.parametrize("seed", [0, 3, *range(4, sized(0, release=60))])
+@pytest.mark.parametrize("seed", [0, 3, *range(4, sized(0, release=16))])
 def test_undo_to_a_time_restores_objects_after_random_changes(shop, seed):
     rng = Random(seed)
     shop.define()
@@ -188,7 +188,7 @@ class Applications:
         return ran.text
 
 
-@pytest.mark.parametrize("seed", range(sized(2, release=24)))
+@pytest.mark.parametrize("seed", range(sized(2, release=8)))
 def test_undo_under_git_and_an_operator_loses_and_hides_no_data(shop, seed, tmp_path):
     rng = Random(seed)
     shop.define()

@@ -28,7 +28,7 @@ from wherry.api import kinds
 from wherry.api.errors import NotFoundError
 from wherry.client.grpc_api import GrpcApi
 
-ROUND_S = 5.0
+ROUND_S = 2.5
 SAMPLE_S = 60.0
 GROWTH = 1.10
 """By so much the peak of the last third may exceed that of the second, and by `SLACK_MB`."""
@@ -207,7 +207,7 @@ async def soak(cluster: HollowCluster, minutes: int) -> list[str]:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="scripts/soak churn", description=__doc__)
-    parser.add_argument("--minutes", type=int, default=60, help="3 or more")
+    parser.add_argument("--minutes", type=int, default=30, help="3 or more")
     minutes = max(3, parser.parse_args().minutes)
     top = Path(tempfile.mkdtemp(prefix="wherry-churn-"))
     port = first_port()

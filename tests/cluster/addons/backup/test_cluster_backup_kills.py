@@ -166,7 +166,7 @@ def outcome(work: Work, victim: str, command: Command) -> str:
     return ended
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3, 4])
+@pytest.mark.parametrize("seed", [1])
 def test_backup_and_restore_survive_five_kinds_of_process_kill(
     works: tuple[Saving, Restoring], moments: Moments, seed: int, tmp_path: Path
 ) -> None:

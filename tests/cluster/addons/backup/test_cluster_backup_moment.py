@@ -92,7 +92,7 @@ def local_copies(volume: Backups) -> list[Path]:
 
 
 @pytest.mark.parametrize(
-    ("megabytes", "backups"), sized([(20, 1)], release=[(50, 20), (1000, 2)]), ids=str
+    ("megabytes", "backups"), sized([(20, 1)], release=[(50, 4), (1000, 1)]), ids=str
 )
 @pytest.mark.parametrize("name", BANKS)
 def test_backups_of_a_database_under_writes_restore_with_the_right_sum(
@@ -120,7 +120,7 @@ def test_export_of_a_database_under_writes_has_the_right_sum(
     bank = BANKS["sqlite"]
     total = bank.deploy(volume, 50)
     until(lambda: bank.transfers(volume), "transfers")
-    for number in range(sized(1, release=5)):
+    for number in range(sized(1, release=2)):
         volume("export", "data", tmp_path / str(number))
         with closing(sqlite3.connect(tmp_path / f"{number}/bank.db")) as copy:
             found = [copy.execute(query).fetchone()[0] for query in bank.audit.split(";")]

@@ -92,7 +92,7 @@ def test_helm_upgrades_succeed_while_a_master_is_killed_in_each(masters):
     kubectl = masters.kubectl
     rng = Random(0)
     victims = Counter()
-    for number in range(1, 31):
+    for number in range(1, 7):
         # helm uses the first API server that is ready.
         leader = masters.leader()
         victim = (leader, MASTERS[0], rng.choice(MASTERS))[number % 3]

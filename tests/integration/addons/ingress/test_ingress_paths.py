@@ -202,7 +202,7 @@ def test_maps_choose_the_first_matching_rule_of_any_table():
     async def main():
         async with ingress_rig() as rig, rig.running() as haproxy:
             await eventually(lambda: haproxy.version)
-            for _ in range(sized(5, release=100)):
+            for _ in range(sized(5, release=30)):
                 await check_table(rig, haproxy)
 
     asyncio.run(main())

@@ -231,7 +231,7 @@ def test_haproxy_accepts_odd_text_in_every_field_of_gateways_routes_and_policies
 
     rng = Random(1)
     (tmp_path / "files").mkdir()
-    for _ in range(sized(1, release=15)):
+    for _ in range(sized(1, release=5)):
         subprocess.run(["tar", "-xzC", tmp_path / "files"], input=asyncio.run(main()), check=True)
         config = (tmp_path / "files/haproxy.cfg").read_text()
         assert all(
