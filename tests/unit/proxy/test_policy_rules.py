@@ -7,7 +7,8 @@ import pytest
 
 from support.objects.policies import pod, pod_object, policy_object
 from wherry.proxy.policy.addresses import IpRange, contains, ip_block_ranges, parse_range, union
-from wherry.proxy.policy.allow_chain import render_allow_list
+from wherry.proxy.policy.allow_chain import render_allow_list, render_dialled
+from wherry.proxy.policy.fence import FENCE, FencedGroup
 from wherry.proxy.policy.isolation import INGRESS, AllowedTraffic, isolated_groups
 from wherry.proxy.policy.render import PolicyTable, diff, render
 from wherry.proxy.policy.views import NetworkPolicy, Pod, PolicySnapshot
@@ -141,3 +142,29 @@ def test_update_deletes_what_is_unused_and_each_user_before_what_it_uses():
 def test_update_defines_only_the_chains_and_sets_that_are_new():
     defined = re.findall(r"(chain|set) (\S+-[0-9a-f]{24}) {", diff(BOTH, INGRESS_ONLY))
     assert set(defined) == BOTH.objects.keys() - INGRESS_ONLY.objects.keys()
+
+
+def test_dialled_ports_are_matched_before_dnat_in_each_family_that_has_an_address():
+    both = addresses("192.0.2.1", "fd00::1")
+    ports = [(both, "TCP", 80), (both, "TCP", 443), (both[:1], "UDP", 53), (both, "unknown", 1)]
+    allowed = tuple(AllowedTraffic(peers, protocol, n, n) for peers, protocol, n in ports)
+    assert set(render_dialled(allowed)) == {
+        f"meta l4proto {protocol} ct original {address} ct original proto-dst {numbers} accept"
+        for protocol, address, numbers in [
+            ("tcp", "ip daddr { 192.0.2.1 }", "{ 80, 443 }"),
+            ("tcp", "ip6 daddr { fd00::1 }", "{ 80, 443 }"),
+            ("udp", "ip daddr { 192.0.2.1 }", "{ 53 }"),
+        ]
+    }
+
+
+def test_fence_opens_the_outside_and_the_dialled_ports_and_drops_the_rest():
+    inside = addresses("10.0.0.0/24", "fd00::1")
+    table = render([FencedGroup(FENCE, [parse_range("10.0.0.1")], [], (), inside)])
+    assert table.check["outside"] == [
+        "ip daddr != { 10.0.0.0-10.0.0.255 } accept",
+        "ip6 daddr != { fd00::1 } accept",
+        "goto fence",
+    ]
+    [chain] = (body for (_, name), body in table.objects.items() if name.startswith("fence-"))
+    assert re.fullmatch(r"jump dialled-\w+\ndrop", chain)
