@@ -2,6 +2,7 @@
 
 import pytest
 
+from wherry.api.objects import loaded_images
 from wherry.apiserver.access.authorization.node import (
     OWN_CSI_NODE,
     OWN_LEASE,
@@ -96,6 +97,12 @@ def test_node_reaches_only_its_own_objects(verb, resource, key, fields, refusal)
     decision = authorize_node("n1", request, lambda _, reference: reference[2] == "mounted")
     assert decision.allowed == (refusal is ALLOWED)
     assert decision.reason == (refusal or "")
+
+
+@pytest.mark.parametrize(("verb", "allowed"), [("get", True), ("post", False)])
+def test_node_may_only_download_loaded_images(verb, allowed):
+    request = RequestAttributes(verb, path=loaded_images.PATH)
+    assert authorize_node("n1", request, lambda *_: False).allowed == allowed
 
 
 @pytest.mark.parametrize(

@@ -68,6 +68,12 @@ def test_removed_binding_leaves_nothing_in_the_index():
     assert not rbac._grants
 
 
+def test_removed_binding_leaves_the_users_other_rights():
+    rbac = authorizer(role("b", resources=["pods"]), binding("a"), binding("b"))
+    rbac.remove(binding("a"))
+    assert rbac.authorize(ANN, GET_PODS).allowed
+
+
 def test_rule_with_resource_names_covers_a_rule_for_one_of_them():
     held = PolicyRule(("get",), ("",), ("pods",), ("a", "b"))
     assert not list(uncovered_rules([PolicyRule(("get",), ("",), ("pods",), ("a",))], [held]))
