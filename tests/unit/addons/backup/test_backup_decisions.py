@@ -190,6 +190,45 @@ def test_pvcs_of_a_running_pod_are_saved_together(notes, others, companions):
     assert found.companion_claims(first_claim(found)) == companions
 
 
+EPHEMERAL = controlled_by("Pod", "p")
+ON_N2 = ON_N1 | {local_path.OWNER: "n2"}
+
+
+@pytest.mark.parametrize(
+    ("others", "companions"),
+    [
+        pytest.param([], [], id="missing"),
+        pytest.param(data("wal", meta=EPHEMERAL), [], id="ephemeral"),
+        pytest.param(data("wal", STOP, meta=EPHEMERAL), ["wal"], id="ephemeral, with a stop"),
+        pytest.param([*data("wal"), pod("q", "wal", node="n2")], [], id="used on two nodes"),
+        pytest.param(
+            [*data("wal"), pod("q", "wal", node="n2", phase="Failed")],
+            ["wal"],
+            id="no longer used on the other node",
+        ),
+    ],
+)
+def test_pvc_joins_the_set_of_its_pod_if_it_lasts_and_one_node_can_pause_it(others, companions):
+    found = world(*data(), pod("p", "c", "wal"), *others)
+    assert found.companion_claims(first_claim(found)) == companions
+
+
+@pytest.mark.parametrize(
+    ("notes", "others", "companions"),
+    [
+        pytest.param({}, data("wal"), ["wal"], id="both are idle"),
+        pytest.param({}, [*data("wal"), pod()], [], id="it has a new pod"),
+        pytest.param({}, [*data("wal"), pod("p", "wal")], [], id="the other has a new pod"),
+        pytest.param(STOP, [*data("wal"), pod("p", "wal")], ["wal"], id="it asks for a stop"),
+        pytest.param({}, data("wal", volume_notes=ON_N2), [], id="the other has moved"),
+        pytest.param({}, [pending_pvc(name="wal")], [], id="the other has no volume"),
+    ],
+)
+def test_pvc_without_a_pod_keeps_the_companions_that_have_not_moved_on(notes, others, companions):
+    found = world(*data("c", {backup.SET: "wal"} | notes), *others)
+    assert found.companion_claims(first_claim(found)) == companions
+
+
 def test_nightly_backup_is_retried_when_its_back_off_has_passed():
     prefix = f"nightly-c-{int(NOW // DAY)}"
     failed = task(f"{prefix}-1", phase="Failed", finished=format_time(NOW))

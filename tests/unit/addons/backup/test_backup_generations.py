@@ -43,3 +43,25 @@ def history(days):
 def test_only_a_trial_itself_sees_its_backups(days, own, visible):
     seen = without_trials(history(days), own, START_S + 10 * DAY_S)
     assert "".join(sorted({each.id for each in seen})) == visible
+
+
+def archive(generation, hour):
+    time = format_time(START_S + hour * 3600)
+    return ResticSnapshot(generation, time, tags=[f"generation={generation}"])
+
+
+@pytest.mark.parametrize(
+    ("hours", "visible"),
+    [
+        pytest.param({"a": [0, 10], "b": [10, 11]}, "ab", id="it begins as the other ends"),
+        pytest.param({"a": [0, 10], "b": [5, 45]}, "a", id="35 hours longer"),
+        pytest.param({"a": [0, 10], "b": [5, 46]}, "ab", id="36 hours longer"),
+        pytest.param(
+            {"a": [0, 10], "b": [5, 50], "c": [50]}, "abc", id="it ends as an heir begins"
+        ),
+    ],
+)
+def test_archives_are_real_if_their_generation_follows_or_outlives_the_other(hours, visible):
+    archives = [archive(name, hour) for name, saved in hours.items() for hour in saved]
+    seen = without_trials(archives, "", START_S + 10 * DAY_S)
+    assert "".join(sorted({each.id for each in seen})) == visible

@@ -78,6 +78,29 @@ def test_copy_of_the_stopped_pod_is_restored_even_if_the_live_one_has_a_later_ti
     assert run.companion_claims == ["wal"]
 
 
+PAUSED = snapshot("paused", "files", "copy=crash-consistent", age_s=9)
+
+
+@pytest.mark.parametrize(
+    ("snapshots", "kind", "is_of_one_moment"),
+    [
+        pytest.param([PAUSED, RECORD], "crash-consistent", True, id="proven by the record"),
+        pytest.param([PAUSED], "live", False, id="not proven"),
+        pytest.param([snapshot("a", "files", "copy=stopped")], "stopped", True, id="stopped"),
+        pytest.param([DUMP, snapshot("r", "record", "copy=dump")], "", False, id="only a dump"),
+    ],
+)
+def test_files_are_of_one_moment_only_if_that_is_proven(snapshots, kind, is_of_one_moment):
+    [run] = group_into_runs(snapshots, NOW)
+    assert (run.copy_kind, run.is_of_one_moment) == (kind, is_of_one_moment)
+
+
+@pytest.mark.parametrize(("records", "files"), [([RECORD], PAUSED), ([], FILES)])
+def test_crash_consistent_copy_wins_over_a_later_live_one_only_with_a_record(records, files):
+    [run] = group_into_runs([PAUSED, FILES, *records], NOW)
+    assert run.files == files
+
+
 def of_pvc(uid, run, *kinds, age_s=9 * KEEP_ALL_S):
     """Return the snapshots of one PVC in a run that saves a set."""
     time = format_time(NOW - age_s)
