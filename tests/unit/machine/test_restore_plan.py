@@ -1,12 +1,18 @@
 """The files, flags and notes with which `wherry restore` makes a single master of a backup."""
 
+import re
 from pathlib import PurePath
 
 import pytest
 
 from wherry.api.errors import ConfigError
 from wherry.machine.backup.archive_metadata import LAST_START, BackupContents
-from wherry.machine.backup.restore_plan import KeptFromPresent, plan_restored_files
+from wherry.machine.backup.restore_plan import (
+    KeptFromPresent,
+    first_revision,
+    plan_lone_master,
+    plan_restored_files,
+)
 from wherry.machine.data_directory import FORMER_MASTERS, RESERVED
 from wherry.machine.datastore.flags import ENDPOINT, Datastore
 from wherry.machine.masters.cluster_file import (
@@ -116,3 +122,33 @@ def test_backup_without_flags_says_so_and_records_no_last_start():
 
 def test_backup_without_the_key_of_the_ca_says_so():
     assert "lacks pki/ca.key" in plan(has_key=False).notes[0]
+
+
+@pytest.mark.parametrize(
+    ("host", "masters", "returning"),
+    [(M2, (M1, M2), ["m1"]), (ClusterHost("new", "10.0.0.3"), (M1, M2), ["m2"]), (M1, (M1,), [])],
+    ids=["on another master", "in the place of the saved one", "on the only one"],
+)
+def test_note_names_the_masters_that_have_to_join_again(host, masters, returning):
+    notes = "".join(plan(host=host, old=ClusterFile(masters)).notes)
+    assert re.findall(r"To bring back (.*), run there", notes) == returning
+
+
+def test_lone_master_records_the_others_and_says_how_they_return():
+    found = plan_lone_master(ClusterFile((M1, M2)), M1, has_keys=True)
+    assert parse_cluster_file(found.files[FILE_NAME]).masters == (M1,)
+    assert parse_cluster_file(found.files[FORMER_MASTERS]).masters == (M2,)
+    [note] = found.notes
+    assert "To bring back m2, run" in note
+
+
+@pytest.mark.parametrize("has_keys", [True, False])
+def test_master_that_was_alone_is_told_only_if_it_gets_new_keys(has_keys):
+    found = plan_lone_master(ClusterFile((M1,)), M1, has_keys=has_keys)
+    assert list(found.files) == [FILE_NAME]
+    assert ["has no keys" in note for note in found.notes] == ([] if has_keys else [True])
+
+
+@pytest.mark.parametrize("saved", [4_999_999, 5_000_000, 5_000_001])
+def test_first_revision_is_above_the_saved_one_whatever_the_clock_says(saved):
+    assert first_revision(saved, now_s=5) > saved
