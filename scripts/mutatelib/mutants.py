@@ -79,7 +79,7 @@ def _changes(
     node: ast.AST, scope: tuple[str, ...], forced: tuple[Change, ...]
 ) -> Iterator[tuple[tuple[str, ...], ast.expr, Change]]:
     """Yield the changes in and below a node, which its parent uses as a condition if `forced`."""
-    if isinstance(node, ast.Assert):
+    if isinstance(node, ast.Assert) or _asks_for_pythons_version(node):
         return
     if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
         scope = (*scope, node.name)
@@ -110,6 +110,11 @@ def _forced(parent: ast.AST, child: ast.AST, *, is_condition: bool) -> tuple[Cha
             return ()  # the same mutants as those of the parent
         case _:
             return both if _is_boolean(child) else ()
+
+
+def _asks_for_pythons_version(node: ast.AST) -> bool:
+    """A run has one Python, so its tests cannot notice what happens with another."""
+    return isinstance(node, ast.Compare) and ast.unparse(node.left) == "sys.version_info"
 
 
 def _is_boolean(node: ast.AST) -> bool:

@@ -27,6 +27,7 @@ def names(source):
         ),
         ("x = labels or {}", []),
         ("while True: assert a < 1", []),
+        ("if sys.version_info >= (3, 14): pass", []),
     ],
 )
 def test_conditions_are_forced_and_boundaries_are_moved(source, expected):
