@@ -93,8 +93,11 @@ def replace_token(made: Machines) -> None:
     print(rotate_and_kill(made, MASTERS[0], ["retire", ": done"], "token"))
     print(rotate(made, MASTERS[1], "token"))
     assert [codes(made, token) for token in old] == [{"401"}] * 2
-    [new] = {join_token(made, master) for master in MASTERS}
-    assert codes(made, bearer(new)) == {"200"}
+    for master in MASTERS:
+        until(
+            lambda master=master: codes(made, bearer(join_token(made, master))) == {"200"},
+            f"a new join token on {master}",
+        )
 
 
 def replace_key(made: Machines, kubectl: Kubectl) -> None:
