@@ -13,7 +13,7 @@ from wherry.api.objects.storage import (
     SELECTED_NODE,
     STORAGE_PROVISIONER,
 )
-from wherry.api.volume_match import candidates, mismatch
+from wherry.api.volume_match import candidates, mismatch, reservation_remedy
 from wherry.controllers.volume.binder import ClaimBinder
 
 BINDER = ClaimBinder()
@@ -206,3 +206,27 @@ IN_A_FENCE = {
 @pytest.mark.parametrize(("objects", "expected"), IN_A_FENCE.values(), ids=IN_A_FENCE)
 def test_a_fenced_pvc_binds_only_a_volume_that_is_meant_for_it(objects, expected):
     assert summary(reconcile(BINDER, KEY, FENCED, *objects)) == expected
+
+
+UNFENCED = manifest(NAMESPACE, "default")
+
+
+@pytest.mark.parametrize(("namespace", "is_advised"), [(FENCED, True), (UNFENCED, False)])
+def test_only_a_fenced_pvc_is_told_to_have_a_volume_reserved(namespace, is_advised):
+    [event] = reconcile(BINDER, KEY, namespace, pending_pvc()).actions
+    assert (reservation_remedy(view(pending_pvc()).metadata) in event.message) == is_advised
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "keys"),
+    [
+        (FENCED, UNFENCED, {KEY}),
+        (FENCED, FENCED, set()),
+        (FENCED, None, set()),
+        (UNFENCED, UNFENCED, set()),
+        (None, UNFENCED, set()),
+    ],
+)
+def test_namespace_queues_its_pvcs_when_it_loses_its_fence(old, new, keys):
+    elsewhere = pending_pvc(meta={"namespace": "other"})
+    assert queued_keys(BINDER, old, new, pending_pvc(), elsewhere) == keys

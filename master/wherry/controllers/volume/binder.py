@@ -84,7 +84,7 @@ def _claim_keys_of_class(caches: Caches, old: Any, new: Any) -> Iterable[str]:
 
 def _claim_keys_of_namespace(caches: Caches, old: Any, new: Any) -> Iterable[str]:
     """Return the claims of a namespace that has lost its fence."""
-    if not (old and new and _has_fence(old) and not _has_fence(new)):
+    if not (new and _has_fence(old) and not _has_fence(new)):
         return ()
     claims = (each.metadata for each in caches[CLAIM].values())
     return [meta.key for meta in claims if meta.namespace == new.metadata.name]
