@@ -9,6 +9,7 @@ from support.objects.volume_states import DELETING, KEY, bound_pvc, controlled_b
 from wherry.api import kinds as k
 from wherry.api.objects.storage import ATTRIBUTES_PROTECTION, CLAIM_PROTECTION, VOLUME_PROTECTION
 from wherry.api.volumes.claim_hold import HOLD, NEXT, Next, Record
+from wherry.api.volumes.superseded import ORDER, Arrival, Switch, parse_order, with_prefix
 from wherry.controllers.volume.ephemeral import EphemeralVolumeController
 from wherry.controllers.volume.protection import (
     AttributesClassProtection,
@@ -171,6 +172,23 @@ def test_interrupted_move_follows_the_first_volume_of_its_pod(objects, outcome):
     actions = reconcile(DirectorySwitchController(), "v", *objects).actions
     done = ["moved" if "spec" in each.body else "cancelled" for each in actions]
     assert (done or ["waits"]) == [outcome]
+
+
+def orders(result):
+    [patch] = result.actions
+    notes = patch.body["metadata"]["annotations"]
+    return [parse_order(text) for text in with_prefix(notes, ORDER).values()]
+
+
+def test_finished_move_orders_a_mark_for_the_old_directory():
+    [mark] = orders(reconcile(DirectorySwitchController(), "v", moving(first="w"), SWITCHED))
+    assert (mark.directory, mark.successor.path) == ("/old", "/new.1")
+
+
+def test_volume_that_follows_its_files_needs_no_hold_and_tells_the_next_node():
+    place = msgspec.json.encode(Next("1", "n2", "n2", "/new.1", follows=Switch(7))).decode()
+    result = reconcile(DirectorySwitchController(), "v", pv(notes={NEXT: place}))
+    assert orders(result) == [Arrival(node="n2", volume="v")]
 
 
 @pytest.mark.parametrize(

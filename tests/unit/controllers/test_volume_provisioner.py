@@ -422,3 +422,16 @@ def test_report_of_a_used_volume_stays_until_its_own_volume_is_marked(notes, exp
     )
     volume = pv(notes={PROVISIONED_BY: local_path.PROVISIONER} | notes)
     assert summary(reconcile(UseRecorder("p"), "n", node, volume)) == [expected]
+
+
+REPORTING = manifest(k.NODE, "n1", {"annotations": {f"{local_path.REPORTED}v": "true", "a": "b"}})
+
+
+def test_report_of_a_deleted_volume_is_removed():
+    [patch] = reconcile(UseRecorder("p"), "n1", REPORTING).actions
+    assert patch.body == {"metadata": {"annotations": {f"{local_path.REPORTED}v": None}}}
+
+
+@pytest.mark.parametrize(("node", "keys"), [(REPORTING, {"n1"}), (NODE, set())])
+def test_only_a_node_that_reports_a_used_volume_is_queued(node, keys):
+    assert queued_keys(UseRecorder("p"), NODE, node) == keys
