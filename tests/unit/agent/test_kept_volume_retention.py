@@ -51,6 +51,7 @@ def test_no_old_volume_goes_for_a_margin_that_fresh_ones_take_up():
 def test_nothing_is_erased_that_cannot_end_the_shortage():
     assert erased([entry("a", 4)], margin=900, near=500, eviction=400) == []
     assert erased([entry("a1", 4), entry("a2", 600, 1)], margin=500) == ["a2"]
+    assert erased([entry("a1", 4), entry("a2", 500, 1)], margin=500) == ["a2"]
 
 
 @pytest.mark.parametrize("level", ["eviction", "store"])
@@ -62,6 +63,7 @@ def test_volumes_go_for_a_lower_level_that_they_can_reach(level):
 def test_tenant_who_fills_the_disk_and_deletes_that_volume_loses_it_herself():
     volumes = [entry("filler", 1000, FRESH), entry("a", 600)]
     assert erased(volumes, FRESH - 5, margin=900, near=500) == ["filler"]
+    assert erased(volumes, FRESH, margin=900, near=500) == ["filler"]
 
 
 def test_bound_on_the_number_spares_a_fresh_database_but_no_flood(monkeypatch):
@@ -71,3 +73,28 @@ def test_bound_on_the_number_spares_a_fresh_database_but_no_flood(monkeypatch):
     monkeypatch.setattr(retention, "MAX_FRESH", 1)
     flood = [entry(f"f{n}", 1, FRESH + n) for n in range(4)]
     assert over_limit([*flood, entry("a", 1)], NOW_S) == flood[:1]
+
+
+@pytest.mark.parametrize(("count", "chosen"), [(0, "a"), (1, "f0")])
+def test_namespace_has_at_most_16_fresh_deletions_that_go_last(count, chosen):
+    flood = [entry(f"f{n}", 1, FRESH + n) for n in range(16 + count)]
+    assert erased([*flood, entry("a", 1)], near=1) == [chosen]
+
+
+@pytest.mark.parametrize(("age_s", "chosen"), [(3599, []), (3600, ["db"])])
+def test_deletion_is_fresh_for_an_hour(age_s, chosen):
+    assert erased([entry("db", 1000, NOW_S - age_s)], margin=500) == chosen
+
+
+def test_only_old_volumes_go_for_the_margin_even_if_a_fresh_one_is_larger():
+    assert erased([entry("db", 100, FRESH), entry("a", 50)], margin=140) == ["a"]
+
+
+def test_newly_displaced_files_are_no_part_of_the_margin():
+    displaced = replace(entry("db", 1000, FRESH), expires_at=None)
+    assert erased([displaced, entry("a", 600)], margin=500) == ["a"]
+
+
+@pytest.mark.parametrize(("downtime_s", "delay_s"), [(1, 0), (2, 2)])
+def test_downtime_of_more_than_a_second_delays_the_expiry(downtime_s, delay_s):
+    assert expiry(kept_files(), DAY_S, THEN + downtime_s, 0) == THEN + DAY_S + delay_s

@@ -7,7 +7,7 @@ from support.objects.volume_states import bound_pvc, pv
 from wherry.api import local_path
 from wherry.api.volumes import backup
 from wherry.api.volumes.claim_hold import HOLD, NEXT, Record, annotation_patch, why_held
-from wherry.api.volumes.kept import KEEP, RESTORING, is_exempt
+from wherry.api.volumes.kept import KEEP, RESTORING, is_exempt, owner_key
 
 
 @pytest.mark.parametrize(
@@ -53,3 +53,8 @@ def test_copied_manifest_keeps_its_owners_choices_but_not_the_state_of_another_p
     own = backup.own_annotations(claim.metadata)
     assert backup.STOP in own
     assert backup.LAST not in own
+
+
+@pytest.mark.parametrize(("claim_uid", "key"), [("u", "v/u"), (None, "v/")])
+def test_owner_of_files_is_a_volume_with_the_uid_of_its_pvc(claim_uid, key):
+    assert owner_key(view(pv(claim_uid=claim_uid))) == key
