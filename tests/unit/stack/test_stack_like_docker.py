@@ -202,6 +202,25 @@ def test_a_writable_file_of_an_earlier_release_becomes_a_pvc_unasked():
     assert find_storage_changes(stack_of({"a": bind("/p/app.conf")}), [old], (), ()) == []
 
 
+@pytest.mark.parametrize(
+    ("before", "after", "is_refused"),
+    [
+        (bind("/p/data"), {"a": bind("/p/conf")}, True),
+        (bind("/p/app.conf", read_only=True), {"a": bind("/p/data")}, True),
+        (bind("/p/app.conf", read_only=True), {"a": {}}, False),
+        (bind("/p/data"), {"b": {}}, False),
+    ],
+)
+def test_other_edits_of_an_earlier_release_are_checked_as_usual(before, after, is_refused):
+    old = as_earlier_release(stack_of({"a": before}))
+    assert bool(find_storage_changes(stack_of(after), [old], (), ())) == is_refused
+
+
+def test_an_images_volume_is_no_change_for_another_service_of_an_earlier_release():
+    stack = stack_of({"a": {}, "b": {}}, more={"images": {"b": ImageFacts(("/data",))}})
+    assert find_storage_changes(stack, [as_earlier_release(stack_of({"a": {}}))], (), ()) == []
+
+
 @pytest.mark.parametrize(("source", "copies"), [("/p/conf", 1), ("/p/empty", 1), ("/p/data", 0)])
 def test_a_pvc_follows_a_folder_of_the_project_unless_that_is_missing(source, copies):
     assert len(rules(stack_of({"a": bind(source)})).copies) == copies
@@ -251,6 +270,19 @@ def test_a_removed_stack_is_compared_with_its_record(before, after):
     assert find_storage_changes(new, [], claims, (), record)
     assert find_storage_changes(new, [], claims, ["a"], record) == []
     assert find_storage_changes(old, [], claims, (), record) == []
+    assert find_storage_changes(new, [workload(new)], claims, (), record) == []
+
+
+def test_the_record_of_a_deleted_pvc_refuses_no_deploy():
+    record = [storage_summary(workload(stack_of({"a": bind("/p/data")})))]
+    assert find_storage_changes(stack_of({"a": bind("/srv")}), [], (), (), record) == []
+
+
+def test_only_storage_that_holds_data_is_recorded():
+    assert storage_summary(workload(stack_of({"a": bind("/p/conf", read_only=True)}))) is None
+    copied = workload(stack_of({"a": bind("/p/conf")}))
+    assert "secretName" in json.dumps(copied["spec"]["template"]["spec"]["volumes"])
+    assert "secretName" not in json.dumps(storage_summary(copied))
 
 
 def test_a_node_that_would_copy_no_files_refuses_the_deploy():
