@@ -22,6 +22,7 @@ from support.objects.undo import (
 )
 from wherry.api import kinds as k
 from wherry.api.kinds import Kind
+from wherry.pki import node_record
 from wherry.undo.gitops import Deployer
 from wherry.undo.plan import lost_cluster_ip, make_plan, write_stage
 from wherry.undo.risky_steps import Consent
@@ -155,10 +156,12 @@ def test_changes_by_controllers_are_named_and_left_alone():
     assert plan.skipped[CONFIG].startswith(f"{CONTROLLER} changed data at")
 
 
-def test_terminating_object_cannot_be_restored_until_it_is_gone():
-    plan = plan_for(CONFIG, OLD, obj(CONFIG, version="2", deleting=True))
+@pytest.mark.parametrize(("of", "mentions_pods"), [(CONFIG, False), (PVC, True)])
+def test_terminating_object_cannot_be_restored_until_it_is_gone(of, mentions_pods):
+    plan = plan_for(of, obj(of), obj(of, version="2", deleting=True))
     assert not plan.steps
-    assert "still being deleted" in plan.missing[CONFIG]
+    assert "still being deleted" in plan.missing[of]
+    assert ("If a pod holds it" in plan.missing[of]) == mentions_pods
 
 
 def job(version, *conditions, **meta):
@@ -374,6 +377,8 @@ def test_revoked_access_needs_consent_and_else_the_last_state_returns():
     assert users_of(steps) == [["ann"]]
     assert withheld == {BINDING: "it needs --allow access, and has its last state instead"}
     assert plan.filter_by_consents([Consent.ACCESS]) == (plan.steps, {})
+    assert plan.missing_consents([Consent.REPLACE_DATA]) == [Consent.ACCESS]
+    assert plan.missing_consents([Consent.ACCESS]) == []
 
 
 def test_last_state_of_a_role_binding_does_not_return_with_a_removed_user():
@@ -443,3 +448,20 @@ def test_network_policy_without_consent_gets_the_state_that_went_with_its_namesp
     now = obj(POLICY, "u2", spec={"policyTypes": []})
     steps, _ = plan_for(POLICY, ALLOWS, now, deleted_with={POLICY: denies}).filter_by_consents([])
     assert [step.desired for step in steps] == [denies]
+
+
+def test_revoked_machine_is_let_in_without_consent_only_by_the_undo_of_its_node():
+    node = ref(k.NODE, "n1")
+    record = ref(k.CONFIG_MAP, node_record.record_name("n1"), node_record.NAMESPACE)
+    labels = {node_record.LABEL: "true"}
+    member = obj(record, labels=labels)
+    removed = obj(record, version="2", labels=labels, data={"removed": "2027-01-15T08:00:00Z"})
+    desired = {node: obj(node), record: member}
+    plan = make_plan(state(node, desired=desired, actual={record: removed}))
+
+    assert {step.ref: step.notes for step in plan.steps} == {
+        record: ("the machine's certificates are accepted again",),
+        node: (),
+    }
+    assert not plan.required_consents
+    assert plan_for(record, member, removed, target=record).required_consents == [Consent.ACCESS]

@@ -10,6 +10,7 @@ from support.objects.undo import (
     FLUX_LABELS,
     PROVISIONED,
     PVC,
+    SHOP,
     THEN,
     backup_notes,
     kept_files,
@@ -215,6 +216,54 @@ def test_only_data_that_no_step_brings_back_is_listed_as_another_copy():
     assert plan.other_copies == [other]
 
 
+def test_retained_volume_is_listed_as_another_copy_only_if_its_pvc_does_not_return():
+    returning = OtherCopy(PVC, "u1", THEN, RetainedVolume(volume()), "")
+    other = OtherCopy(PVC, "u0", THEN, RetainedVolume(volume(holder_uid="u0", name="v")), "")
+    assert plan_for(RETAINED, other_copies=[returning, other]).other_copies == [other]
+
+
+IDENTITY = obj(CONFIG, data={"initialize": "former database"})
+NEW_IDENTITY = obj(CONFIG, "u2", data={"initialize": "new database"})
+
+
+def identity_plan(found, now, present=NEW_IDENTITY, target=PVC):
+    """Plan for a PVC whose pods have made anew the ConfigMap that names their database."""
+    actual = {CONFIG: present} | ({PVC: now} if now else {})
+    more = {"desired": {CONFIG: IDENTITY}, "written_by_pods": {CONFIG: (PVC,)}, "target": target}
+    return make_plan(situation({PVC: found}, actual, **more))
+
+
+@pytest.mark.parametrize(
+    ("found", "now", "present", "target", "describes"),
+    [
+        (KEPT, None, NEW_IDENTITY, PVC, [(PVC,)]),
+        (KEPT, EMPTY, NEW_IDENTITY, PVC, [(PVC,)]),
+        (KEPT, REFILLED, NEW_IDENTITY, PVC, [(PVC,)]),
+        (KEPT, EMPTY, obj(CONFIG, "u2", data=IDENTITY["data"]), PVC, []),
+        (LOST, EMPTY, NEW_IDENTITY, PVC, []),
+        (LOST, EMPTY, NEW_IDENTITY, SHOP, [()]),
+    ],
+    ids=["create", "refill", "files are back", "same data", "files are lost", "whole namespace"],
+)
+def test_config_map_that_pods_made_anew_returns_with_their_former_files(
+    found, now, present, target, describes
+):
+    steps = identity_plan(found, now, present, target).steps
+    assert [step.describes for step in steps if step.ref == CONFIG] == describes
+
+
+def test_config_map_that_describes_former_files_is_withheld_with_them():
+    plan = identity_plan(KEPT, EMPTY)
+    assert plan.filter_by_consents([]) == (
+        [],
+        {
+            PVC: "it needs --allow replace-data",
+            CONFIG: "it belongs to the former files of persistentvolumeclaim/data",
+        },
+    )
+    assert plan.filter_by_consents([REPLACE]) == (plan.steps, {})
+
+
 WORKLOAD = {
     "desired": {SET: obj(SET, spec={}), CONFIG: obj(CONFIG)},
     "makers": {PVC: {SET: obj(SET)}},
@@ -280,6 +329,28 @@ def test_backup_of_a_part_of_a_set_needs_its_own_consent():
     assert [step.risk and step.risk.consent for step in steps if step.ref == PVC] == [
         "partial-sets"
     ]
+
+
+def test_set_is_partial_also_if_its_other_pvc_returns_with_newer_files():
+    claims = {PVC: saved(PVC, "wal"), WAL: DeletedClaim(pvc(WAL), kept=kept_files())}
+    assert make_plan(situation(claims, makers=ONE_POD)).required_consents == ["partial-sets"]
+
+
+def test_backup_that_was_saved_alone_needs_no_consent_beside_newer_files():
+    claims = {PVC: saved(PVC), WAL: DeletedClaim(pvc(WAL), kept=kept_files())}
+    assert not make_plan(situation(claims, makers=ONE_POD)).required_consents
+
+
+def test_pvcs_of_one_operator_in_two_namespaces_do_not_belong_together():
+    tenant = ref(k.Kind("example.org", "v1", "Tenant", "tenants"), namespace="")
+    claims = {PVC: saved(PVC), ELSEWHERE: DeletedClaim(pvc(ELSEWHERE), kept=kept_files())}
+    plan = make_plan(situation(claims, makers={each: {tenant: {}} for each in claims}))
+    assert [step.notes for step in plan.steps] == [(), ()]
+
+
+def test_refill_of_a_part_of_a_set_names_both_risks():
+    [step] = plan_for(saved(PVC, "wal"), EMPTY).steps
+    assert "the files that it has now are set aside; it belongs together with" in step.risk.reason
 
 
 OLD_DB = obj(DB, spec={"instances": 1})

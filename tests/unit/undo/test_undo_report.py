@@ -164,6 +164,29 @@ def test_empty_plan_says_where_else_to_look(cause, copies, expected):
     assert report.describe_empty_plan(plan) == expected
 
 
+def test_empty_plan_names_later_deletions_unless_a_time_is_given():
+    def text(cause):
+        return report.describe_empty_plan(UndoPlan(state(cause=cause, later_burst=[DELETION])))
+
+    assert text(DELETION).startswith(
+        "Nothing was changed. After namespace/shop had come back, alice deleted 1 object(s)"
+    )
+    assert text(None) == "Nothing to do."
+
+
+def test_burst_that_begins_with_an_edit_counts_only_the_operators_deletions():
+    burst = [change("MODIFIED", 0, DB), change("DELETED", 1, PVC, user="db-operator")]
+    hint = report.deletion_burst_hint(SHOP, burst)
+    assert hint.startswith("alice and an operator deleted 1 object(s)")
+
+
+def test_secrets_that_were_deleted_at_about_the_same_time_are_named_with_their_commands():
+    assert printed(UndoPlan(state(DB, nearby_secrets={SECRET: "COMMAND"}))).splitlines()[2:] == [
+        "Deleted at about the same time, and not brought back:",
+        "  secret/login: COMMAND",
+    ]
+
+
 @pytest.mark.parametrize(
     ("of", "target", "name"),
     [
@@ -217,6 +240,10 @@ NOTES = [
     (update(actual=OLD, restarts_pods=True), [RESTARTED]),
     (update(actual=OLD, finalizers=("a/b",)), ["it gets back the finalizers a/b"]),
     (update(actual=OLD), ["only bookkeeping changes, such as its managedFields"]),
+    (
+        update(describes=(PVC,)),
+        ["it describes the files of persistentvolumeclaim/data, and returns with them"],
+    ),
     (step(needs=(PVC,)), ["only after persistentvolumeclaim/data"]),
     (
         step(verb="replace", actual=OLD),

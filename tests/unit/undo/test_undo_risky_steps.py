@@ -6,6 +6,7 @@ from support.objects.undo import DATABASE, obj, ref
 from wherry.api import kinds as k
 from wherry.api.kinds import Kind
 from wherry.api.volumes import backup
+from wherry.pki import node_record
 from wherry.undo.risky_steps import describe_widened_access, subject_user_name
 from wherry.undo.user_written_fields import TOKEN
 
@@ -85,3 +86,29 @@ def test_step_that_gives_no_access_needs_no_consent(kind, old, new):
 )
 def test_subject_names_a_user_of_wherry_user_add_only_by_its_service_account(subject, user):
     assert subject_user_name(subject) == user
+
+
+RECORD = {"labels": {node_record.LABEL: "true"}}
+JOINED = {node_record.NOT_BEFORE: "2027-01-01T00:00:00Z"}
+JOINED_AGAIN = {node_record.NOT_BEFORE: "2027-01-02T00:00:00Z"}
+REMOVED = {node_record.REMOVED: "2027-01-03T00:00:00Z"}
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "readmits"),
+    [
+        (JOINED | REMOVED, JOINED, True),
+        (JOINED_AGAIN, JOINED, True),
+        (JOINED, JOINED_AGAIN, False),
+        (JOINED | {"proxy": "true"}, JOINED, False),
+        (JOINED_AGAIN, JOINED | REMOVED, False),
+    ],
+)
+def test_node_record_needs_consent_if_it_accepts_revoked_certificates(old, new, readmits):
+    found = reason(k.CONFIG_MAP, RECORD | {"data": old}, RECORD | {"data": new})
+    assert found == ("makes a node's certificates valid again" if readmits else "")
+
+
+@pytest.mark.parametrize(("kind", "marks"), [(k.CONFIG_MAP, {}), (DATABASE, RECORD)])
+def test_only_a_config_map_with_the_label_is_a_node_record(kind, marks):
+    assert not reason(kind, marks | {"data": JOINED | REMOVED}, marks | {"data": JOINED})

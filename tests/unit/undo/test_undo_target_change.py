@@ -4,12 +4,23 @@ it.
 
 import pytest
 
-from support.objects.undo import CONFIG, CONTROLLER, PVC, SECRET, THEN, change, obj, ref
+from support.objects.undo import (
+    CONFIG,
+    CONTROLLER,
+    DATABASE,
+    DB,
+    PVC,
+    SECRET,
+    THEN,
+    change,
+    obj,
+    ref,
+)
 from wherry.api import kinds as k
 from wherry.api.errors import ConfigError
 from wherry.api.history import Gap, Span
 from wherry.undo import target_change
-from wherry.undo.target_change import MANAGER
+from wherry.undo.target_change import MANAGER, MANAGER_WITH_TIME
 
 OPERATOR = {"user": "db-operator", "manager": "operator"}
 UNDO = {"manager": MANAGER}
@@ -154,6 +165,47 @@ def test_every_new_revision_of_a_secret_counts_since_the_history_hides_its_value
     assert target_change.change_to_undo(SECRET, [created, found_again]) is None
 
 
+def database(type, second, instances, *, fields=("spec.instances",), user="alice", **meta):
+    after = obj(DB, spec={"instances": instances}, **meta)
+    return change(type, second, DB, after=after, fields=fields, user=user)
+
+
+def scale(second, instances, **more):
+    return database("MODIFIED", second, instances, **more)
+
+
+SINCE_THREE_INSTANCES = {
+    "reverted": ([scale(1, 1), scale(2, 3)], 1),
+    "reverted after an hour": ([scale(1, 1), scale(3601, 3)], 1),
+    "reverted later": ([scale(1, 1), scale(3602, 3)], None),
+    "only edit": ([scale(1, 1)], None),
+    "another edit": ([scale(1, 1), scale(2, 2)], None),
+    "labels": ([scale(each, 3, fields=LABELS, labels={"a": str(each)}) for each in (1, 2)], None),
+    "reverted by a controller, and deleted": (
+        [scale(1, 1), scale(2, 3, user=CONTROLLER), database("DELETED", 3, 3, fields=())],
+        None,
+    ),
+    "edited and deleted in a gap, and created again": (
+        [
+            scale(1, 1, fields=(*MARKED, "spec.instances"), deleting=True),
+            database("DELETED", 2, 1, fields=()),
+            database("ADDED", 3, 1, fields=(), uid="u2"),
+            scale(4, 3, uid="u2"),
+        ],
+        None,
+    ),
+}
+
+
+@pytest.mark.parametrize(
+    ("later", "second"), SINCE_THREE_INSTANCES.values(), ids=SINCE_THREE_INSTANCES
+)
+def test_edit_of_the_spec_is_found_if_a_user_has_reverted_it_within_an_hour(later, second):
+    history = [database("ADDED", 0, 3, fields=()), *later]
+    found = target_change.reverted_edit(DB, history, history[-1])
+    assert (found and found.time - THEN) == second
+
+
 def test_removed_finalizers_are_those_that_the_change_took_away():
     before = set_finalizers(1, ["a/kept", "a/gone", "orphan"])
     assert target_change.removed_finalizers(before, set_finalizers(2, ["a/kept"])) == ["a/gone"]
@@ -288,6 +340,84 @@ def test_last_burst_begins_where_helm_marks_the_release_as_uninstalling():
     deletions = [write("DELETED", 100, "web"), write("DELETED", 101, record, k.SECRET)]
     burst = target_change.last_deletion_burst([deployed, marked, *deletions], "shop")
     assert burst == [marked, *deletions]
+
+
+@pytest.mark.parametrize(
+    ("type", "kind", "author", "expected"),
+    [
+        ("DELETED", PVC.kind, OPERATOR, True),
+        ("DELETED", k.SECRET, OPERATOR, False),
+        ("MODIFIED", PVC.kind, OPERATOR, False),
+        ("DELETED", PVC.kind, {"user": CONTROLLER}, False),
+    ],
+)
+def test_object_loses_a_pvc_when_a_user_or_an_operator_deletes_it(type, kind, author, expected):
+    found = write(type, 0, "data-pg-1", kind, **author)
+    assert target_change.deletes_claim_of(found, "pg") == expected
+
+
+@pytest.mark.parametrize(
+    ("kind", "cleaner", "belongs"),
+    [
+        (DATABASE, OPERATOR, True),
+        (k.CONFIG_MAP, OPERATOR, False),
+        (DATABASE, {"user": "bob"}, False),
+    ],
+)
+def test_last_burst_has_the_custom_object_after_which_a_program_cleaned_up(kind, cleaner, belongs):
+    history = [write("DELETED", 99, "pg", kind), write("DELETED", 100, "a", **cleaner)]
+    assert target_change.last_deletion_burst(history, "shop") == (
+        history if belongs else history[1:]
+    )
+
+
+SPEC = ("spec.instances",)
+RECORD = "sh.helm.release.v1.web.v1"
+BEFORE_THE_BURST = {
+    "edit a minute before": (write("MODIFIED", 40, "pg", DATABASE, fields=SPEC), True),
+    "earlier edit": (write("MODIFIED", 39, "pg", DATABASE, fields=SPEC), False),
+    "edit by an undo": (write("MODIFIED", 99, "pg", DATABASE, fields=SPEC, **UNDO), False),
+    "edit of labels": (write("MODIFIED", 99, "pg", DATABASE, fields=LABELS), False),
+    "edit of a built-in kind": (write("MODIFIED", 99, "pg", k.STATEFUL_SET, fields=SPEC), False),
+    "edit of the Helm record": (write("MODIFIED", 99, RECORD, k.SECRET), True),
+    "creation of the Helm record": (write("ADDED", 99, RECORD, k.SECRET), False),
+    "another user's deletion of the Helm record": (
+        write("MODIFIED", 99, RECORD, k.SECRET, fields=MARKED, user="bob"),
+        False,
+    ),
+    "edit of a Helm record that stays": (write("MODIFIED", 99, f"{RECORD}0", k.SECRET), False),
+    "edit of another Secret": (write("MODIFIED", 99, "login", k.SECRET), False),
+    "edit of a Role that is named like a Helm record": (
+        write("MODIFIED", 99, f"{RECORD}.reader", k.ROLE),
+        False,
+    ),
+}
+
+
+@pytest.mark.parametrize(("earlier", "belongs"), BEFORE_THE_BURST.values(), ids=BEFORE_THE_BURST)
+def test_last_burst_takes_in_only_an_edit_from_which_its_deletions_follow(earlier, belongs):
+    deletions = [
+        write("DELETED", 100, "data-pg-1", PVC.kind),
+        write("DELETED", 101, "login", k.SECRET),
+        write("DELETED", 102, f"{RECORD}.reader", k.ROLE),
+        write("DELETED", 103, RECORD, k.SECRET),
+    ]
+    burst = target_change.last_deletion_burst([earlier, *deletions], "shop")
+    assert burst == ([earlier, *deletions] if belongs else deletions)
+
+
+@pytest.mark.parametrize(
+    ("history", "reported"),
+    [
+        ([RESTORED], []),
+        ([RESTORED, change("DELETED", 2), write("ADDED", 3, "b")], [2]),
+        ([RESTORED, change("DELETED", 2), change("ADDED", 3, manager=MANAGER_WITH_TIME)], []),
+        ([RESTORED, change("DELETED", 2, manager=MANAGER_WITH_TIME)], []),
+    ],
+    ids=["none", "deleted again", "undone again", "deleted by an undo"],
+)
+def test_later_deletions_are_reported_until_an_undo_has_written_again(history, reported):
+    assert seconds(target_change.deletions_after_undo(history, "shop")) == reported
 
 
 def test_a_history_that_lags_is_refused():
