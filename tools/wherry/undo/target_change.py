@@ -97,7 +97,7 @@ def reverted_edit(ref: Ref, changes: Sequence[Change], last: Change) -> Change |
 
 
 def _edits_spec(change: Change) -> bool:
-    return change.type == "MODIFIED" and any(each.startswith("spec") for each in change.fields)
+    return any(each.startswith("spec") for each in change.fields)
 
 
 def has_name_part(name: str, part: str) -> bool:
