@@ -348,9 +348,15 @@ def test_pvcs_of_one_operator_in_two_namespaces_do_not_belong_together():
     assert [step.notes for step in plan.steps] == [(), ()]
 
 
-def test_refill_of_a_part_of_a_set_names_both_risks():
-    [step] = plan_for(saved(PVC, "wal"), EMPTY).steps
-    assert "the files that it has now are set aside; it belongs together with" in step.risk.reason
+def test_refill_of_a_part_of_a_set_needs_both_consents():
+    plan = plan_for(saved(PVC, "wal"), EMPTY)
+    partial = Consent.PARTIAL_SETS
+
+    assert "set aside (only with --allow replace-data); it belongs" in plan.steps[0].risk.reason
+    assert plan.required_consents == [REPLACE, partial]
+    assert plan.filter_by_consents([partial]) == ([], {PVC: "it needs --allow replace-data"})
+    assert plan.filter_by_consents([REPLACE]) == ([], {PVC: "it needs --allow partial-sets"})
+    assert plan.filter_by_consents([REPLACE, partial]) == (plan.steps, {})
 
 
 OLD_DB = obj(DB, spec={"instances": 1})

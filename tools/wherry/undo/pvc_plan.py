@@ -188,8 +188,10 @@ def order_after_data(plan: UndoPlan) -> None:
         notes = _set_notes(plan, step)
         if notes and _set_members(plan, step):
             whole = f"wherry volume restore {step.ref.name} -n {step.ref.namespace}"
-            others = f"{step.risk.reason}; " if step.risk else ""
-            risk = Risk(Consent.PARTIAL_SETS, f"{others}{notes[0]}. For the whole set: {whole}")
+            risk = Risk(Consent.PARTIAL_SETS, f"{notes[0]}. For the whole set: {whole}")
+            if other := step.risk:
+                reason = f"{other.reason} (only with --allow {other.consent}); {risk.reason}"
+                risk = replace(risk, reason=reason, also=other.consent)
             plan.steps[index] = replace(step, needs=needs, risk=risk)
         else:
             plan.steps[index] = replace(step, needs=needs, notes=(*step.notes, *notes))

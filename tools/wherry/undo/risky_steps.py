@@ -5,6 +5,7 @@ with its namespace. So a deleted namespace gets its bindings back unasked, but n
 revoked an hour before the deletion. Where the effect cannot be known, the step needs consent.
 """
 
+from collections.abc import Collection
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
@@ -40,10 +41,15 @@ class Consent(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Risk:
-    """Why a step needs a consent."""
+    """Why a step needs a consent; a step with a second risk needs the consent `also` too."""
 
     consent: Consent
     reason: str
+    also: Consent | None = None
+
+    def missing_consents(self, given: Collection[Consent]) -> list[Consent]:
+        """Return the consents that the step needs besides `given`."""
+        return [each for each in (self.consent, self.also) if each and each not in given]
 
 
 def restricts_namespace(ref: Ref) -> bool:

@@ -196,7 +196,7 @@ class UndoPlan:
     def missing_consents(self, given: Collection[Consent]) -> list[Consent]:
         """Return the consents that the whole plan takes besides `given`."""
         risks = filter(None, (self.risk, *(step.risk for step in self.steps)))
-        asked = {each.consent for each in risks if each.consent not in given}
+        asked = {each for risk in risks for each in risk.missing_consents(given)}
         return [each for each in Consent if each in asked]
 
     def filter_by_consents(
@@ -206,9 +206,12 @@ class UndoPlan:
         steps = list[UndoStep]()
         withheld = dict[Ref, str]()
         for step in self.steps:
-            risk = next((r for r in (self.risk, step.risk) if r and r.consent not in given), None)
+            risk = next(
+                (r for r in (self.risk, step.risk) if r and r.missing_consents(given)), None
+            )
             if risk:
-                withheld[step.ref] = f"it needs --allow {risk.consent}"
+                flags = " ".join(f"--allow {each}" for each in risk.missing_consents(given))
+                withheld[step.ref] = f"it needs {flags}"
                 if step.fallback and risk is step.risk:
                     withheld[step.ref] += ", and has its last state instead"
                     steps.append(step.fallback)
