@@ -230,6 +230,7 @@ class Store(Protocol):
         Raises:
             CompactedError: changes after `revision` are no longer kept, or this watcher was
                 too slow; read again and watch from there.
+            FutureRevisionError: the store was restored or replaced; do the same.
         """
         ...
 

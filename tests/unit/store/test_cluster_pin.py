@@ -15,7 +15,7 @@ from support.coroutines import virtual_time
 from support.store.streams import SimStreams
 from support.store.world import SOCKET, StoreWorld
 from wherry.api.errors import UnavailableError
-from wherry.store.kv import Put, Range
+from wherry.store.kv import Event, FutureRevisionError, Put, Range, WatchBatch
 from wherry.store.members.join import request_admission
 from wherry.store.raft.state_machine import RaftConfig
 from wherry.store.rpc.client import StoreClient
@@ -64,6 +64,13 @@ async def split() -> AsyncIterator[Split]:
 
 async def keys(client: StoreClient) -> list[bytes]:
     return [kv.key for kv in (await client.range(Range(b"/", b"0"))).kvs]
+
+
+async def events_of(batches: AsyncIterator[WatchBatch]) -> Sequence[Event]:
+    async with asyncio.timeout(60):
+        while not (events := (await anext(batches)).events):
+            pass
+    return events
 
 
 @virtual_time
@@ -123,12 +130,33 @@ async def test_a_client_follows_its_own_store_and_leaves_the_old_cluster() -> No
             await asyncio.sleep(5)
             await client.txn([], [Put(b"/restored", b"")])
             await made.client("m2", SOCKET).txn([], [Put(b"/old", b"")])
-            while not (events := (await anext(batches)).events):
-                pass
-            assert [event.kv.key for event in events] == [b"/restored"]
+            with pytest.raises(FutureRevisionError):
+                await events_of(batches)
+        assert await keys(client) == [b"/of-backup", b"/restored"]
         await made.restored.kill("m1")
         with pytest.raises(UnavailableError):
             await keys(client)
+
+
+@pytest.mark.parametrize("has_begun", [True, False])
+@virtual_time
+async def test_watch_ends_when_its_own_store_has_joined_a_cluster_with_lower_revisions(
+    tmp_path: Path, has_begun: bool
+) -> None:
+    file = tmp_path / "store.sock.cluster"
+    write_pin(file, "restored")
+    async with split() as made:
+        client = made.client("m1", SOCKET, "m2:2381", pin=ClusterPin(file=file))
+        for _ in range(5):
+            revision = (await client.txn([], [Put(b"/restored", b"")])).revision
+        async with contextlib.aclosing(client.watch(b"/", b"0", revision=revision)) as batches:
+            if has_begun:
+                await anext(batches)
+            await made.restored.kill("m1")
+            write_pin(file, "sim")
+            with pytest.raises(FutureRevisionError):
+                await events_of(batches)
+        assert await keys(client) == [b"/newer"]
 
 
 def test_only_an_unpinned_client_follows_when_all_its_stores_are_restored() -> None:

@@ -138,7 +138,7 @@ class StoreFeed:
                     async with self._dispatch_lock:
                         self._dispatch_batch(batch)
             except (CompactedError, FutureRevisionError) as error:
-                # The second only happens when a store was restored from an older copy.
+                # The second only happens when a store was restored or replaced.
                 _LOG.warning("relisting everything, was at revision %d: %s", self.revision, error)
                 self._loaded = False
             except UnavailableError as error:

@@ -46,6 +46,7 @@ class CompactedRevision:
         return key == _KEY
 
     def reset(self, kvs: Iterable[KeyValue], revision: int) -> None:  # noqa: ARG002  # as `FeedSubscriber`
+        self.revision = 0  # a replaced store may lack the key
         self._update_revision(kvs)
 
     def apply_events(self, events: Sequence[Event], revision: int) -> None:  # noqa: ARG002  # as `FeedSubscriber`

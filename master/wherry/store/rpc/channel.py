@@ -13,6 +13,7 @@ from typing import Final
 
 from wherry.api.errors import UnavailableError
 from wherry.client.endpoints import expand
+from wherry.store.kv import FutureRevisionError
 from wherry.store.rpc import messages
 from wherry.store.rpc.cluster_pin import ClusterPin
 from wherry.store.rpc.framed_connections import (
@@ -188,12 +189,17 @@ class Channel:
 class WatchStream:
     """A connection that carries one watch, or one snapshot, at the consumer's pace.
 
+    Args:
+        check: Judges the store's cluster id.
+        continued: The cluster from which the watch has its revision, if that is known.
+
     Attributes:
         cluster: The store's cluster id, once `check` has accepted it.
     """
 
-    def __init__(self, check: Check | None = None) -> None:
+    def __init__(self, check: Check | None = None, continued: str = "") -> None:
         self._check = check  # None once it has passed
+        self._continued = continued
         self.cluster = ""
         self._connection: Connection | None = None
         self._answers: deque[messages.Answer] = deque()
@@ -228,6 +234,7 @@ class WatchStream:
 
         Raises:
             ConnectionLostError: the connection ended, or the store is another cluster's.
+            FutureRevisionError: the client has moved to another cluster since the watch began.
             TimeoutError: nothing came for so long.
         """
         if self._check is not None:
@@ -235,6 +242,8 @@ class WatchStream:
             if why := self._check(status):
                 raise ConnectionLostError(why)
             self._check, self.cluster = None, _cluster_id_from_status(status)
+            if self._continued not in ("", self.cluster):
+                raise FutureRevisionError("the store was restored or replaced")
         return await self._next(timeout_s)
 
     async def _next(self, timeout_s: float) -> messages.Answer:
@@ -332,6 +341,11 @@ class StoreEndpoints:
             channel.close()
         return channel if channel is not None and channel.alive else None
 
+    @property
+    def pinned_cluster(self) -> str:
+        """The id of the cluster that the client uses; "" if it knows none."""
+        return self._pin.cluster if self._pin is not None else ""
+
     def is_pinned_elsewhere(self, cluster: str) -> bool:
         """Tell whether the client is now pinned to a cluster id other than `cluster`."""
         return self._pin is not None and cluster not in (self._pin.cluster, "")
@@ -355,14 +369,14 @@ class StoreEndpoints:
         return channel.published_revision() if channel is not None else 0
 
     async def open_stream(
-        self, endpoint: str, request: messages.Watch | messages.SnapshotGet
+        self, endpoint: str, request: messages.Watch | messages.SnapshotGet, continued: str = ""
     ) -> WatchStream:
         """Open a new connection to `endpoint`, and start the watch or snapshot `request` on it.
 
         Raises:
             OSError, TimeoutError: it cannot be made.
         """
-        stream = WatchStream(self._cluster_check_for(endpoint))
+        stream = WatchStream(self._cluster_check_for(endpoint), continued)
         stream.begin(await self._dial(endpoint, stream), request)
         return stream
 

@@ -8,7 +8,8 @@ once however often it arrives.
 Each watch has a connection of its own, so that a slow consumer delays no other client. When that
 ends, or the choice changes, the watch continues after the last revision that it saw.
 
-Only stores of one cluster are used (`cluster_pin.py`).
+Only stores of one cluster are used (`cluster_pin.py`). If the client follows its own store into
+another cluster, its watches end with `FutureRevisionError`: their revisions mean nothing there.
 """
 
 import asyncio
@@ -227,18 +228,20 @@ class StoreClient:
         self, key: bytes, end: bytes | None = None, *, revision: int, progress_s: float = 5.0
     ) -> AsyncIterator[WatchBatch]:
         position = revision
+        cluster = self._endpoints.pinned_cluster
         selector = self._selector
         while not self._endpoints.is_closed:
             endpoint = selector.chosen
             stream: WatchStream | None = None
             try:
                 stream = await self._endpoints.open_stream(
-                    endpoint, messages.Watch(1, key, end, position, progress_s)
+                    endpoint, messages.Watch(1, key, end, position, progress_s), cluster
                 )
                 if endpoint == selector.chosen:
                     selector.watches[stream] = None
                 while stream in selector.watches:
                     batch = await self._next_batch(stream, 2 * progress_s + 2.0)
+                    cluster = stream.cluster
                     if batch.revision >= position:
                         position = selector.watched_revision = batch.revision
                         yield WatchBatch(batch.revision, batch.events)
