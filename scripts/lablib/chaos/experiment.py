@@ -179,7 +179,10 @@ class Experiment:
         """Return a kubectl for the experiment's namespace that asks a master other than
         `besides`.
         """
-        master = next(host for host in self.layout.of(Role.MASTER) if host != besides)
+        return self.kubectl_of(next(h for h in self.layout.of(Role.MASTER) if h != besides))
+
+    def kubectl_of(self, master: Host) -> Kubectl:
+        """Return a kubectl for the experiment's namespace that asks `master`."""
         server = f"https://{self.layout.address(master)}:{APISERVER_PORT}"
         return replace(self.kubectl, server=server, namespace=self.namespace)
 

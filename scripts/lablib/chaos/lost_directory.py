@@ -61,10 +61,23 @@ async def _check_catch_up(experiment: Experiment, host: Host, what: str, new: Pa
             timeout_s=experiment.timeout_s,
         )
         took_s = CLOCK.monotonic() - began_s
+        await _wait_for_api_server(experiment, host)
         experiment.mark(Kind.RECOVERY, f"{host.name} has caught up")
         measured = f"from {what}: {host.name} had all {len(keys)} objects after {took_s:.1f} s"
         experiment.verdict.record(Clause.CATCH_UP, measured)
     await stores.wait_until_ready(experiment, host)
+
+
+async def _wait_for_api_server(experiment: Experiment, host: Host) -> None:
+    """The API server has kept running, and must not go on serving what its old store had."""
+    kubectl = experiment.kubectl_of(host)
+    written = {f"configmap/{name}" for name in experiment.ledger.created}
+    await experiment.wait(
+        lambda: written <= set(kubectl("get", "configmaps", "-o=name").split()),
+        f"the API server of {host.name} listing every object",
+        timeout_s=experiment.timeout_s,
+        interval_s=1,
+    )
 
 
 async def _check_report(experiment: Experiment, host: Host) -> None:
