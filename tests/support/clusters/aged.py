@@ -70,9 +70,9 @@ class Life:
         with self._step("restore", "m2"):
             self._command("m2", "restore", "--yes", "--address", machines.address("m2"))
             self._up("m2")
-        # One step: its API server is ready while its store may still be taking the snapshot.
-        with self._step("new master, with its lists", "m3"):
+        with self._step("new master", "m3"):
             machines.become_master("m3", "m2")
+        with self._step("lists of the new master", "m3"):
             self._client("check", "m3")
         self._leaders_work("m3")
 
