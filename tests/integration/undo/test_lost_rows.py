@@ -2,7 +2,6 @@
 promises.
 """
 
-import gc
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -10,9 +9,6 @@ import pytest
 
 from support.lost_rows.batch import Plot, play
 
-# A story kills an agent or a restore by cancelling it in this process. asyncio leaves a socket to
-# the garbage collector if that happens during an accept or a TLS handshake.
-pytestmark = pytest.mark.filterwarnings("ignore:unclosed (transport|<socket):ResourceWarning")
 AT_ONCE = 15
 
 
@@ -20,7 +16,6 @@ def assert_no_row_is_lost(
     seeds: Sequence[int], home: Path, plots: dict[int, Plot] | None = None
 ) -> None:
     failures = play(seeds, home, plots)
-    gc.collect()  # or a later test would get these warnings
     assert not failures, "\n".join(f"=== story {seed}\n{text}" for seed, text in failures.items())
 
 
