@@ -4,8 +4,8 @@ import pytest
 
 from support import virtual_loop
 from support.coroutines import virtual_time
-from wherry.apiserver.registry.compaction import Compactor
-from wherry.store.kv import CompactedError, Put, Range
+from wherry.apiserver.registry.compaction import CompactedRevision, Compactor
+from wherry.store.kv import CompactedError, KeyValue, Put, Range
 from wherry.store.memory import MemoryStore
 
 
@@ -24,3 +24,11 @@ async def test_compaction_keeps_one_interval_of_history_with_many_api_servers() 
     answer = await store.range(Range(b"k", revision=revisions[-1]))
     assert answer.kvs[0].value == b"v"
     await store.close()
+
+
+def test_compacted_revision_of_a_replaced_store_is_forgotten() -> None:
+    compacted = CompactedRevision()
+    compacted.reset([KeyValue(compacted.prefix, b"5000", 1, 5001, 1)], 5001)
+    assert compacted.revision == 5000
+    compacted.reset([], 10)
+    assert compacted.revision == 0
