@@ -14,6 +14,7 @@ from importlib.resources import files
 from pathlib import Path
 from random import Random
 
+import uvloop
 import yaml
 
 from support import forks
@@ -28,7 +29,11 @@ AnyStory = Story | SetStory
 
 @contextmanager
 def _event_loop() -> Iterator[asyncio.AbstractEventLoop]:
-    loop = asyncio.new_event_loop()
+    """Run the agents' loop in a thread: uvloop, as in their real processes.
+
+    asyncio's own loop leaks the socket that it is accepting when a story stops an agent's server.
+    """
+    loop = uvloop.new_event_loop()
     thread = threading.Thread(target=loop.run_forever)
     thread.start()
     try:

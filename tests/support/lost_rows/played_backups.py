@@ -9,6 +9,7 @@ from typing import Any
 
 import msgspec
 import orjson
+import uvloop
 
 from support.clusters.hollow import HollowCluster
 from support.lost_rows.site import Rest, rows_in
@@ -85,8 +86,9 @@ class PlayedBackups:
     def reconcile(self) -> None:
         for each in self._rest.items(BACKUP_TASK):
             if not (task := msgspec.convert(each, BackupTask)).ended:
+                # The add-on's real loop; asyncio's leaks a TLS handshake that is cancelled.
                 with suppress(TimeoutError):
-                    asyncio.run(self._attempt(task))
+                    uvloop.run(self._attempt(task))
 
     async def _attempt(self, task: BackupTask) -> None:
         async with RestApi(self._config) as api:
