@@ -72,6 +72,7 @@ class Life:
             self._up("m2")
         with self._step("new master", "m3"):
             machines.become_master("m3", "m2")
+            self._client("recorded", "m3")  # its history begins with a copy of every object
         with self._step("lists of the new master", "m3"):
             self._client("check", "m3")
         self._leaders_work("m3")

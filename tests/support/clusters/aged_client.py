@@ -1,6 +1,6 @@
 """The user of an aged cluster; `aged.py` runs it on a master's machine.
 
-python aged_client.py fill|check|running|restarted ADDRESS PKI-DIRECTORY SCALE PODS [TIME]
+python aged_client.py fill|check|running|restarted|recorded ADDRESS PKI-DIRECTORY SCALE PODS [TIME]
 
 Scale 1 is 30 MB in each of Secrets, pods and a custom kind, and 100 definitions. Every object
 follows from its number, so `check` needs no record of what `fill` wrote.
@@ -25,6 +25,7 @@ import orjson
 
 from wherry.api import kinds
 from wherry.api.errors import NotFoundError
+from wherry.api.history import HISTORY, Span
 from wherry.api.objects import ObjectMeta
 from wherry.client.grpc_api import GrpcApi
 from wherry.client.informer import Informer
@@ -163,6 +164,17 @@ async def restarted(api: GrpcApi, scale: int, count: int, since: str) -> None:
     assert len(pods.items) == count
 
 
+async def recorded(rest: http.client.HTTPSConnection, scale: int) -> None:
+    """Wait until the master's history has read all objects, or has found that they do not fit."""
+    async with asyncio.timeout(300 * scale):
+        while True:
+            rest.request("GET", HISTORY)
+            problem = msgspec.json.decode(rest.getresponse().read(), type=Span).problem
+            if not problem or "--history-max-bytes" in problem:
+                return
+            await asyncio.sleep(0.5)
+
+
 async def check(api: GrpcApi, rest: http.client.HTTPSConnection, scale: int, pods: int) -> None:
     """Read everything over gRPC, and in kubectl's pages over REST while the kind is written to."""
     for heap in heaps(scale, pods):
@@ -201,6 +213,7 @@ async def main(verb: str, address: str, pki: Path, scale: int, pods: int, *more:
     api = GrpcApi([f"{address}:6444"], ca=ca, cert=cert, key=key, rng=Random(), timeout_s=120)
     tls = ssl.create_default_context(cafile=ca)
     tls.load_cert_chain(cert, key)
+    rest = http.client.HTTPSConnection(address, 6443, context=tls)
     try:
         if verb == "fill":
             await fill(api, scale, pods)
@@ -208,9 +221,12 @@ async def main(verb: str, address: str, pki: Path, scale: int, pods: int, *more:
             await running(api)
         elif verb == "restarted":
             await restarted(api, scale, pods, *more)
+        elif verb == "recorded":
+            await recorded(rest, scale)
         else:
-            await check(api, http.client.HTTPSConnection(address, 6443, context=tls), scale, pods)
+            await check(api, rest, scale, pods)
     finally:
+        rest.close()
         await api.close()
 
 
