@@ -179,7 +179,7 @@ class Desk:
             done = self.attempt("bash", "-c", f"exec 2>&1\n{step.command}")
             last[1] = done.stdout.replace(str(self.folder), "/home/me")
             as_docker = last[1].replace("podman", "docker").replace(", localhost/shop:1", "")
-            as_shown = re.sub(r"\b\d+\.\d+\.\d+\+\S+", "0.6.0+5c1e90b2", as_docker)
+            as_shown = re.sub(r"\b\d+\.\d+\.\d+\+\S+", "0.7.0+5c1e90b2", as_docker)
             return done.returncode == 0 and step.fits(as_shown)
 
         if step.command.startswith(("curl", "kubectl get", "kubectl exec")):

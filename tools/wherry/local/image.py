@@ -56,7 +56,7 @@ def node_image_name(base: str) -> str:
 
 
 def own_version() -> str:
-    """Return this Wherry's version and revision as one word, such as 0.6.0+5c1e90b2."""
+    """Return this Wherry's version and revision as one word, such as 0.7.0+5c1e90b2."""
     return _version_as_word(release.version_string())
 
 
