@@ -36,8 +36,9 @@ def gauge(hollow: HollowCluster, process: str, name: str) -> float:
 
 
 def watching(hollow: HollowCluster) -> float:
-    """Return how many watches are open over REST; the cluster's own come by gRPC."""
-    return gauge(hollow, "apiserver", r'apiserver_longrunning_requests{[^}]*door="rest"[^}]*}')
+    """Return how many watches of pods are open over REST; the cluster's own come by gRPC."""
+    labels = r'door="rest",group="",resource="pods"'  # `wherry up` watches a Secret over REST
+    return gauge(hollow, "apiserver", rf"apiserver_longrunning_requests{{[^}}]*{labels}[^}}]*}}")
 
 
 def bodies(namespace: str) -> Iterator[tuple[str, dict[str, object]]]:
