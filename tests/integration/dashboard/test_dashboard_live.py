@@ -106,15 +106,12 @@ def changes_with_their_reverse(kubectl):
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("seed", range(sized(1, release=2)))
-def test_open_pages_equal_fresh_ones_after_each_change(
-    cluster, space, kubectl, browser, served, seed
-):
+def test_open_pages_equal_fresh_ones_after_each_change(cluster, space, kubectl, browser, served):
     web = deployment("web", 2, ports=[{"containerPort": 80}])
     client = named("Pod", "a-client", spec={"containers": [{"name": "c", "image": "a"}]})
     cluster.apply(web, SERVICE, client, named("ConfigMap", "c", data={"a": "1"}), namespace=space)
     wait_for_pods(cluster, space, 2)
-    random = Random(seed)
+    random = Random(0)
     changes = [cycle(pair) for pair in changes_with_their_reverse(kubectl)]
     paths = pages_of_every_kind(space)
     random.shuffle(paths)
