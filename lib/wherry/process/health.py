@@ -25,6 +25,7 @@ from wherry.system.metrics_page import render_metrics
 log = logging.getLogger(__name__)
 Check = Callable[[], str | None]
 _LOOPBACK = "127.0.0.1"
+_START: Final = "start"
 _HEAD_LIMIT = 8192
 _READ_S = 5.0
 PROBE_S: Final = 1.0
@@ -37,11 +38,12 @@ asks, and connect to itself."""
 class Health:
     """The readiness checks and problem reports behind a process's health endpoints.
 
-    The process counts as live as long as its event loop answers.
+    The process counts as live as long as its event loop answers. It is not ready before it has
+    added a check: the endpoints already answer while it reads its data, which may still fail.
     """
 
     def __init__(self) -> None:
-        self._checks: dict[str, Check] = {}
+        self._checks: dict[str, Check] = {_START: lambda: "it is starting"}
         self._problems: dict[str, Check] = {}
         self.pages: dict[str, Callable[[], tuple[int, str, bytes]]] = {}
         """Further paths, or other answers for the usual ones; as `answer` returns them."""
@@ -50,7 +52,12 @@ class Health:
 
     def add_check(self, name: str, check: Check) -> None:
         """Make readiness depend on `check`."""
+        self._checks.pop(_START, None)
         self._checks[name] = check
+
+    def mark_started(self) -> None:
+        """Make a process ready that has nothing to check."""
+        self._checks.pop(_START, None)
 
     def add_problem(self, name: str, check: Check) -> None:
         """Report the sentence of `check`, which names a cause and its remedy, at `/problems`.

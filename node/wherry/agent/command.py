@@ -190,6 +190,7 @@ def command(process: ProcessOptions, flags: AgentFlags) -> None:
                 file = RulesFile(flags.hollow.rules, fleet.rules, fleet.set_rules)
                 runtime.health.add_problem("hollow-rules", file.problem)
                 tasks.create_task(file.run())
+            runtime.health.mark_started()
             await _run_with_tls_reload(fleet.run, context, files)
 
     async def run_real_node(runtime: ProcessRuntime) -> None:

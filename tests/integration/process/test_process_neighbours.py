@@ -31,6 +31,7 @@ def scrape(query):
 
     async def main():
         store = Health()
+        store.mark_started()
         dns = Health()
         of_store = page(process_open_fds=2, rest_client_x=2, own=2, etcd=2, both=2)
         store.pages["/metrics"] = lambda: (200, "", of_store)

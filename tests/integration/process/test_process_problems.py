@@ -15,6 +15,7 @@ def test_a_problem_is_listed_while_it_lasts_and_leaves_readiness_alone():
 
 async def story():
     health = Health()
+    health.mark_started()
     full = ["the disk is full; make room"]
     health.add_problem("disk", lambda: next(iter(full), None))
     async with await health.serve(0) as server:
@@ -24,6 +25,19 @@ async def story():
         full.clear()
         assert await fetch_problems(port) == {}
     assert await fetch_problems(port) is None
+
+
+async def test_a_process_is_not_ready_before_it_has_added_its_check():
+    """A store reads its log first, and may still refuse to start."""
+    health = Health()
+    reasons = ["no leader"]
+    async with await health.serve(0) as server:
+        port = server.sockets[0].getsockname()[1]
+        assert "it is starting" in await probe_not_ready_reason(port)
+        health.add_check("raft", lambda: next(iter(reasons), None))
+        assert "no leader" in await probe_not_ready_reason(port)
+        reasons.clear()
+        assert await probe_not_ready_reason(port) is None
 
 
 class SkippingLoop(asyncio.SelectorEventLoop):

@@ -115,6 +115,7 @@ def command(process: ProcessOptions, flags: AddonProcessFlags) -> None:
                 store_address=flags.leader_elect_store_address,
             ),
         )
+        runtime.health.mark_started()
         try:
             if hasattr(addon, "serve"):
                 master = MasterContext(

@@ -77,6 +77,7 @@ class StatusExporter(Collector):
     async def _listen(self, path: Path) -> asyncio.Server:
         """Retry while the disk is full or read-only; `wherry_process_ready` is 0 until then."""
         health = Health()
+        health.mark_started()
         health.before_scrape = self.checks.refresh
         health.pages["/metrics"] = lambda: (200, METRICS_TYPE, render_metrics(self))
         while True:
