@@ -79,8 +79,8 @@ def removed(o: Owner) -> Story:
     made.done("m1", "store", "member", "remove", made.member_id("m3", "m1"), *made.socket("m1"))
     o.await_refusal("m3")
     line = yield
-    assert "move its store directory aside" in line
-    (made.data("m3") / "store").rename(made.data("m3") / "store.aside")
+    assert "run 'wherry join --again'" in line
+    made.done("m3", "join", "--again", "--yes", "--data-dir", str(made.data("m3")))
     o.type("m3", line, "wherry up")
 
 
