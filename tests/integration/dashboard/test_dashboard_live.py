@@ -111,12 +111,12 @@ def test_open_pages_equal_fresh_ones_after_each_change(cluster, space, kubectl, 
     client = named("Pod", "a-client", spec={"containers": [{"name": "c", "image": "a"}]})
     cluster.apply(web, SERVICE, client, named("ConfigMap", "c", data={"a": "1"}), namespace=space)
     wait_for_pods(cluster, space, 2)
-    random = Random(0)
+    random = Random(1)
     changes = [cycle(pair) for pair in changes_with_their_reverse(kubectl)]
     paths = pages_of_every_kind(space)
     random.shuffle(paths)
     at_once = sized(len(changes), release=1)  # comparing takes far longer than a change
-    with tab(browser, served, "/kinds", size=(2200, 1200)) as fresh:
+    with tab(browser, served, "/kinds") as fresh:
         tabs = [fresh.context.new_page() for _ in range(OPEN_TABS)]
         for page in tabs:
             page.goto(f"{served.origin}/kinds")
@@ -124,7 +124,7 @@ def test_open_pages_equal_fresh_ones_after_each_change(cluster, space, kubectl, 
         for start in range(0, len(paths), OPEN_TABS):
             opened = dict(zip(tabs, paths[start:], strict=False))
             for page, path in opened.items():
-                go(page, path)
+                show_whole(page, path)
                 until(partial(content, page), path)
             random.shuffle(changes)
             for first in range(0, len(changes), at_once):
@@ -132,8 +132,14 @@ def test_open_pages_equal_fresh_ones_after_each_change(cluster, space, kubectl, 
                     print(next(change)().strip())
                 cluster.wait_quiet()
                 for page in opened:
-                    go(fresh, page.url.removeprefix(served.origin))
+                    show_whole(fresh, page.url.removeprefix(served.origin))
                     assert_same_content(page, fresh)
+
+
+def show_whole(page, path):
+    """Open a page in a window that has room for all rows: a table draws only those in sight."""
+    page.set_viewport_size({"width": 2200, "height": 6000 if path.startswith("/events") else 1200})
+    go(page, path)
 
 
 def assert_same_content(page, fresh):
@@ -301,9 +307,8 @@ def test_no_link_or_button_of_a_viewer_ends_in_forbidden(cluster, space, browser
             visited.add(sort_of_page(url))
             go(page, url)
             until(lambda: page.evaluate(IS_LOADED), url)
-            assert not re.search("Forbidden|is forbidden", page.locator(".w-view").inner_text()), (
-                url
-            )
+            text = ADVICE_TO_A_VIEWER.sub("", page.locator(".w-view").inner_text())
+            assert not re.search("Forbidden|is forbidden", text), f"{url}: {text}"
             buttons = page.locator(".w-view .w-button").all_text_contents()
             assert [
                 b for b in buttons if not HARMLESS_BUTTONS.search(b) and b != "content_copy"
@@ -315,6 +320,8 @@ def test_no_link_or_button_of_a_viewer_ends_in_forbidden(cluster, space, browser
         print(f"{len(visited)} sorts of pages")
 
 
+ADVICE_TO_A_VIEWER = re.compile(r"[Aa]sk somebody who may list nodes and pods for more \(.*\)")
+"""`wherry why` quotes its own refused request for a pod that has no node yet, as in the past."""
 MAX_ENTRIES = sized(12, release=1000)
 IS_LOADED = """() => {
   const view = document.querySelector(".w-view");
