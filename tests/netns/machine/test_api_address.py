@@ -201,11 +201,13 @@ def test_a_rotation_moves_the_address_before_it_restarts_an_api_server(tmp_path:
         with running(
             [*made.hosts.hosts[CLIENT].enter, "sh", "-c", f"while :; do {ask}; done"], log
         ):
-            rotate(made, "m1", "token")
+            rotate(made, "m1", "service-account", "--grace=0s")
+        restarts = [made.log(name).count("running child=apiserver") - 1 for name in MASTERS]
+        assert all(restarts)
         codes = log.read_text().split()
         assert len(codes) > 100
         assert "7" not in codes
-        assert len(codes) - codes.count("0") <= len(MASTERS)
+        assert len(codes) - codes.count("0") <= sum(restarts)
 
 
 @pytest.mark.parametrize(
