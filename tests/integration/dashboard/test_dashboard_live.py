@@ -307,7 +307,7 @@ def test_no_link_or_button_of_a_viewer_ends_in_forbidden(cluster, space, browser
             visited.add(sort_of_page(url))
             go(page, url)
             until(lambda: page.evaluate(IS_LOADED), url)
-            text = ADVICE_TO_A_VIEWER.sub("", page.locator(".w-view").inner_text())
+            text = page.locator(".w-view").inner_text()
             assert not re.search("Forbidden|is forbidden", text), f"{url}: {text}"
             buttons = page.locator(".w-view .w-button").all_text_contents()
             assert [
@@ -320,8 +320,6 @@ def test_no_link_or_button_of_a_viewer_ends_in_forbidden(cluster, space, browser
         print(f"{len(visited)} sorts of pages")
 
 
-ADVICE_TO_A_VIEWER = re.compile(r"[Aa]sk somebody who may list nodes and pods for more \(.*\)")
-"""`wherry why` quotes its own refused request for a pod that has no node yet, as in the past."""
 MAX_ENTRIES = sized(12, release=1000)
 IS_LOADED = """() => {
   const view = document.querySelector(".w-view");

@@ -202,12 +202,11 @@ def test_a_rotation_moves_the_address_before_it_restarts_an_api_server(tmp_path:
             [*made.hosts.hosts[CLIENT].enter, "sh", "-c", f"while :; do {ask}; done"], log
         ):
             rotate(made, "m1", "service-account", "--grace=0s")
-        restarts = [made.log(name).count("running child=apiserver") - 1 for name in MASTERS]
-        assert all(restarts)
+        assert all(made.log(name).count("running child=apiserver") > 1 for name in MASTERS)
         codes = log.read_text().split()
         assert len(codes) > 100
         assert "7" not in codes
-        assert len(codes) - codes.count("0") <= sum(restarts)
+        assert len(codes) - codes.count("0") <= len(MASTERS)
 
 
 @pytest.mark.parametrize(
