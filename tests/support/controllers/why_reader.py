@@ -31,7 +31,7 @@ class MemoryReader:
 
     def list(self, kind: Kind, namespace: str = "", fields: str = "") -> Sequence[bytes]:
         if kind.kind in self._forbidden:
-            raise ForbiddenError(f"{kind.plural} is forbidden")
+            raise ForbiddenError(f"{kind.plural} is forbidden", kind=kind.plural)
         selector = parse_fields(fields)
         return [
             orjson.dumps(obj)

@@ -463,6 +463,7 @@ def test_user_without_node_access_gets_only_the_scheduler_message() -> None:
     status = {"phase": "Pending", "conditions": [said]}
     text = why(POD, "p", pod(status=status), node("secret-node"), forbidden=("Node",))
     assert "pod/p is Pending: 0/3 nodes are available." in text
+    assert "(you may not read nodes)" in " ".join(text.split())
     assert "secret-node" not in why(
         POD, "p", pod(status=status), node("secret-node"), forbidden=("Node",), verbose=True
     )

@@ -360,7 +360,7 @@ def test_many_endpoints_are_grouped_by_outcome() -> None:
 def test_forbidden_kinds_are_reported_as_not_checked(kind: str) -> None:
     found = follow(ALL_PODS, forbidden=(kind,))
     assert found.state == "waiting"
-    assert "not checked" in format_path(found)
+    assert "not checked: you may not read" in format_path(found)
 
 
 HOOK = """

@@ -523,6 +523,11 @@ class CachedReader:
         return sorted(own, key=lambda event: (event.last_seen, event.metadata.name))
 
 
+def format_refusal(error: ForbiddenError) -> str:
+    """Say what the user may not read, without the server's long sentence about the request."""
+    return f"you may not read {error.kind}" if error.kind else error.message
+
+
 def _format_list_scope(kind: Kind, namespace: str) -> str:
     if not kind.namespaced:
         return kind.plural

@@ -63,7 +63,7 @@ from wherry.explain.packet.dns_lookup import DOMAIN, SHADOWED, host_alias_overri
 from wherry.explain.packet.hooks import load_addon_hooks, make_hook_reader
 from wherry.explain.packet.iptables_tracer import IptablesTracer, Packet
 from wherry.explain.pods.pod import explain_pod
-from wherry.explain.reader import CachedReader, UnavailableEvidence
+from wherry.explain.reader import CachedReader, UnavailableEvidence, format_refusal
 from wherry.explain.traffic.service import (
     explain_service,
     format_declared_ports,
@@ -217,8 +217,7 @@ def _steps_or_forbidden(stage: str, find: Callable[[], Sequence[Step]]) -> Seque
     try:
         return find()
     except ForbiddenError as error:
-        why = f"you may not read {error.kind}" if error.kind else error.message
-        return [Step(stage, WAITING, "Forbidden", f"not checked: {why}")]
+        return [Step(stage, WAITING, "Forbidden", f"not checked: {format_refusal(error)}")]
 
 
 class _ConnectionTracer:
@@ -277,7 +276,7 @@ class _ConnectionTracer:
             else:
                 yield from self._trace_to_name(target.lower(), client)
         except ForbiddenError as error:
-            yield Step("service", WAITING, "Forbidden", f"not checked: {error.message}")
+            yield Step("service", WAITING, "Forbidden", f"not checked: {format_refusal(error)}")
 
     def _no_address_step(self, stage: str, pod: Pod) -> Step:
         cause = root_cause(explain_pod(pod, self._reader))
@@ -374,7 +373,7 @@ class _ConnectionTracer:
             try:
                 route = leave(connection, self._read)
             except ForbiddenError as error:
-                yield Step(name, WAITING, "Forbidden", f"not checked: {error.message}")
+                yield Step(name, WAITING, "Forbidden", f"not checked: {format_refusal(error)}")
                 continue
             if route is not None:
                 yield from route.steps

@@ -19,7 +19,7 @@ from wherry.explain.answer import root_cause
 from wherry.explain.packet import cluster_link
 from wherry.explain.packet.connection_ends import ConnectionEnd
 from wherry.explain.packet.dns_server import dns_server_failure
-from wherry.explain.reader import CachedReader
+from wherry.explain.reader import CachedReader, format_refusal
 from wherry.explain.traffic.service import explain_service, slices_of
 from wherry.explain.views import Pod
 
@@ -76,7 +76,8 @@ def resolve_host(name: str, client: ConnectionEnd, pod: Pod, reader: CachedReade
         except ForbiddenError as error:
             # The search path also makes up namespaces, such as `local` of `cluster.local`.
             if split_labels(full)[-len(_ZONE.name) - 2] != _ZONE.name[-1]:
-                failures.append(_dns_step(WAITING, "Forbidden", f"not checked: {error.message}"))
+                why = format_refusal(error)
+                failures.append(_dns_step(WAITING, "Forbidden", f"not checked: {why}"))
             continue
         if found is not None and found.step.state != BROKEN:
             return found

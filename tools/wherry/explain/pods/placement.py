@@ -34,7 +34,7 @@ from wherry.explain.cluster.node import explain_node
 from wherry.explain.fix import Remedy
 from wherry.explain.owners import owner_chain, top_owner
 from wherry.explain.pods.scheduler_profile import ResponsibleScheduler, find_responsible_scheduler
-from wherry.explain.reader import CachedReader
+from wherry.explain.reader import CachedReader, format_refusal
 from wherry.explain.views import Pod
 from wherry.explain.workloads.rollout_remedies import max_unavailable_remedy
 from wherry.scheduler import views
@@ -139,7 +139,7 @@ def _answer_from_scheduler(pod: Pod, error: ForbiddenError, reader: CachedReader
         answer = finding(about, "Unschedulable.reported", state=state, message=said)
     else:
         answer = finding(about, "Scheduling.unreported")
-    return answer.amended("pod.forbidden", error=error.message)
+    return answer.amended("pod.forbidden", error=format_refusal(error))
 
 
 def _age_s(pod: Pod, reader: CachedReader) -> float:
