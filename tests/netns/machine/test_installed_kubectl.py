@@ -61,4 +61,5 @@ def test_owners_kubectl_stays_and_a_forgotten_join_names_its_remedy(machines: Ma
         assert "a cluster of its own" in refused.stderr
         assert "sudo wherry uninstall --purge" in refused.stderr
     second.run(machines.installer(), "uninstall", "--purge", "--yes")
-    assert "this node is ready" in machines.install(second, *join)
+    machines.install(second, *join)
+    master.kubectl("wait", "--for=condition=Ready", f"node/{NODE.name}", "--timeout=0")
