@@ -155,6 +155,10 @@ class Informer(Generic[T]):
         index = self._indices[name][1]
         return list(index[value].values()) if value in index else []
 
+    def is_index_empty(self, name: str) -> bool:
+        """Tell whether the index holds no object, under any value."""
+        return not self._indices[name][1]
+
     async def run(self) -> None:
         """List and watch until cancelled."""
         while True:

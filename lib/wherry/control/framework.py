@@ -181,6 +181,10 @@ class Cache(Protocol):
         """Return the views that the index `name` holds under `value`."""
         ...
 
+    def is_index_empty(self, name: str) -> bool:
+        """Tell whether the index `name` holds no view, under any value."""
+        ...
+
     async def refresh(self, namespace: str = "") -> None:
         """Wait until the cache has all earlier changes in `namespace`, as a live list would."""
         ...

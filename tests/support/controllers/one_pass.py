@@ -32,6 +32,9 @@ class _Cache(dict):
     def by_index(self, name, value):
         return [each for each in self.values() if value in self.indexes[name](each)]
 
+    def is_index_empty(self, name):
+        return not any(list(self.indexes[name](each)) for each in self.values())
+
     async def refresh(self, _namespace=""):
         self.clear()
         self.update(self.live)

@@ -56,6 +56,8 @@ class Selectors:
     def keys_selecting(self, caches: Caches, meta: ObjectMeta) -> set[str]:
         """Return the keys of those whose selector matches the object with `meta`."""
         cache = caches[self.kind]
+        if cache.is_index_empty(_SELECTOR):  # each new pod asks six kinds, and few clusters use all
+            return set()
         return {
             each.metadata.key
             for value in _filed_under(meta)

@@ -64,12 +64,18 @@ class _StaticCache:
         return list(self.objects.values())
 
     def by_index(self, name: str, value: str) -> Sequence[Any]:
+        return self._index(name).get(value, [])
+
+    def is_index_empty(self, name: str) -> bool:
+        return not self._index(name)
+
+    def _index(self, name: str) -> dict[str, list[Any]]:
         if name not in self.built:
             index = self.built[name] = {}
             for each in self.objects.values():
                 for key in set(self.indices[name](each)):
                     index.setdefault(key, []).append(each)
-        return self.built[name].get(value, [])
+        return self.built[name]
 
     async def refresh(self, namespace: str = "") -> None:
         """These objects were read just now."""
