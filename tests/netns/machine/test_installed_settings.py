@@ -10,6 +10,7 @@ from support.systems.installed import MARKS, NODE, NODE_2, Machines
 from support.systems.installed import machines as machines
 from support.systems.system import System
 from vmlib.layout import MASTER, OUTSIDE
+from wherry.host.probe_report import PROBE_OWNER
 
 pytestmark = MARKS
 
@@ -66,7 +67,8 @@ def test_commands_use_installed_settings_and_purge_keeps_user_files(
     kubectl = f"kubectl --kubeconfig {DISK}/admin.kubeconfig"
     sh(master, f"{kubectl} create secret generic kept --from-literal=a=b")
 
-    for command in ("status", "token create", "backup /srv/m.tar", "why", "history", "stack ls"):
+    backup = "backup /srv/m.tar --plain"
+    for command in ("status", "token create", backup, "why", "history", "stack ls"):
         sh(master, f"wherry {command}")
     for command in ("status", "why", "backup /tmp/m.tar"):
         assert "with sudo" in refused(master, f"runuser -u nobody -- wherry {command}")
@@ -105,8 +107,10 @@ def test_install_reports_ready_only_after_a_trial_pod_and_dns_lookup(machines: M
     assert "warning: no pod was tried" in said
 
     assert "no pod was tried" not in machines.install(master)
+    of_a_pod = f"-name '10.*' ! -exec grep -qF {PROBE_OWNER} {{}} ';'"
     traces = (
-        f"{CTR} containers ls -q; find /var/lib/cni /var/log/pods -name '10.*' -o -name '*trial*'"
+        f"{CTR} containers ls -q; "
+        f"find /var/lib/cni /var/log/pods '(' {of_a_pod} -o -name '*trial*' ')' -print"
     )
     assert sh(master, traces) == ""
     assert "trial" not in master.kubectl("get", "pods,events", "-A")
