@@ -121,8 +121,9 @@ class ImagePuller:
         """Fetch the pause image if it is missing and was loaded; else the runtime pulls it."""
         if self._peers is None or self._has_pause_image:
             return
-        name = await self._runtime.pause_image()
-        if not name or await self._runtime.image(name) is not None:
+        if not (name := await self._runtime.pause_image()):
+            return  # the runtime may know the name after this attempt
+        if await self._runtime.image(name) is not None:
             self._has_pause_image = True  # the garbage collection never removes it
             return
         try:

@@ -377,7 +377,7 @@ class Runtime(Protocol):
         ...
 
     async def pause_image(self) -> str:
-        """Return the name of the image that every sandbox needs; "" if it is not known."""
+        """Return the name of the image that every sandbox needs; "" while it is not known."""
         ...
 
     async def image(self, image: str) -> Image | None:

@@ -74,6 +74,7 @@ _PORTMAP_CANNOT_READ: Final = re.compile(
     r"portmap.*iptables.*(incompatible|Parsing nftables rule)", re.DOTALL
 )
 """portmap lists the whole nat table, which fails if a program has added a native nftables rule."""
+_NO_PAUSE_IMAGE: Final = re.compile(r'failed to get sandbox image "([^"]+)"')
 
 
 class CriRuntime:
@@ -92,6 +93,7 @@ class CriRuntime:
         self.interrupted_starts = InterruptedStarts()
         self._given_driver = self._driver = cgroup_driver
         self._shown: values.ContainerdConfig | None = None
+        self._missed_pause_image = ""
         self._features: RuntimeFeatures | None = None
         # These counters tell a container about the load of other pods.
         throttle_counters = Path("/sys/devices/system/cpu").glob("cpu*/thermal_throttle")
@@ -210,6 +212,8 @@ class CriRuntime:
                 call = self._runtime.RunPodSandbox(request, timeout=CALL_TIMEOUT_S)
                 return (await await_uncancellable(call)).pod_sandbox_id
         except RuntimeRefusedError as error:
+            if missed := _NO_PAUSE_IMAGE.search(error.message):
+                self._missed_pause_image = missed[1]
             if config.ports and _PORTMAP_CANNOT_READ.search(error.message):
                 # The agent writes the rules of host ports wherever they are missing.
                 return await self.run_sandbox(replace(config, ports=()))
@@ -376,8 +380,11 @@ class CriRuntime:
         return "ctr", "--address", address, "--namespace", NAMESPACE
 
     async def pause_image(self) -> str:
-        """Return containerd's `sandbox_image`."""
-        return (await self.configuration()).sandbox_image
+        """Return containerd's `sandbox_image`.
+
+        containerd 2 leaves it out of its status, and names it only when it cannot pull it.
+        """
+        return (await self.configuration()).sandbox_image or self._missed_pause_image
 
     async def image(self, image: str) -> Image | None:
         """Return the image with this name or id if it is on the node; otherwise None."""
