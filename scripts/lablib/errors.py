@@ -15,3 +15,5 @@ class LabError(Exception):
         self.what = what
         self.advice = advice
         self.details = details
+        if details:
+            self.add_note(details)  # a traceback, such as a failed test's, shows it
