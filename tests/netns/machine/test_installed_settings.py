@@ -182,9 +182,12 @@ def test_a_detected_address_is_detected_again_and_a_chosen_one_is_kept(machines:
 
     move(master, MASTER.address, "192.168.56.31")
     until(lambda: address_of("master") == "192.168.56.31", "the master's address", timeout_s=240)
-    wait_well(master)
+    # The node does not follow by itself, and drops tunnel packets from an address that it lacks.
+    cut_off = "pods here are cut off from those on node"
+    until(lambda: cut_off in master.attempt("wherry", "status").stdout, cut_off, timeout_s=120)
     sh(node, "wherry install --apiserver 192.168.56.31:6444")
     wait_well(node)
+    wait_well(master)
 
     sh(master, "wherry install --address 192.168.56.31")
     assert yaml.safe_load(sh(master, f"cat {CONFIG}"))["address"] == "192.168.56.31"
@@ -192,7 +195,12 @@ def test_a_detected_address_is_detected_again_and_a_chosen_one_is_kept(machines:
     sh(master, "systemctl restart wherry")
     advice = "run 'sudo wherry install --address=NEW-IP'"
     until(lambda: advice in master.attempt("wherry", "status").stdout, "the advice", timeout_s=120)
-    assert "ready at https://192.168.56.41" in sh(master, "wherry install --address 192.168.56.41")
+    said = sh(master, "wherry install --address 192.168.56.41")
+    assert "the cluster runs at https://192.168.56.41" in said
+    assert "tell the nodes its new address" in said
+    sh(node, "wherry install --apiserver 192.168.56.41:6444")
+    wait_well(node)
+    wait_well(master)
 
 
 def follow(asked: System, fragment: str, systems: dict[str, System]) -> None:
