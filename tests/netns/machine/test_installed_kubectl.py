@@ -61,5 +61,7 @@ def test_owners_kubectl_stays_and_a_forgotten_join_names_its_remedy(machines: Ma
         assert "a cluster of its own" in refused.stderr
         assert "sudo wherry uninstall --purge" in refused.stderr
     second.run(machines.installer(), "uninstall", "--purge", "--yes")
-    machines.install(second, *join)
+    said = machines.install(second, *join)
+    assert "not checked whether pods reach other nodes: there is no other node" in said
+    assert "this node is ready" not in said
     master.kubectl("wait", "--for=condition=Ready", f"node/{NODE.name}", "--timeout=0")
