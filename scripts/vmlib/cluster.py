@@ -126,9 +126,9 @@ def start_master_outside(layout: Layout) -> None:
     programs = Programs(layout)
     programs.start("outside", [*wherry, *where])
     _adopt(layout, directory / "admin.kubeconfig", directory / "join.token")
-    until(
-        lambda: Kubectl.on(layout)("get", "--raw", "/readyz"),
-        "the API server on this machine being ready",
+    until(  # the token comes a moment after the API server is ready
+        lambda: layout.token.exists() and Kubectl.on(layout)("get", "--raw", "/readyz"),
+        "the master on this machine being ready, with a join token",
         timeout_s=READY_S,
         alive=partial(programs.check, "outside"),
         details=lambda: tail(layout.log("outside")),
