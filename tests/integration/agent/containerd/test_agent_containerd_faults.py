@@ -92,16 +92,21 @@ def test_restarted_agent_restarts_crashed_containers_without_any_master(play: Pl
 async def test_hung_containerd_counts_as_unavailable_not_as_a_refusal(
     containerd: ContainerdHost,
 ) -> None:
-    async with CriRuntime(containerd.endpoint) as runtime:
+    async def waits_for_its_deadline(client: CriRuntime) -> None:
+        with pytest.raises(UnavailableError, match="does not answer: Deadline Exceeded"):
+            await client.version()
+
+    # `late` connects while containerd hangs, as the installer's trial may on a slow machine.
+    async with CriRuntime(containerd.endpoint) as runtime, CriRuntime(containerd.endpoint) as late:
         await runtime.version()
         os.kill(containerd.pid, signal.SIGSTOP)
         try:
             await asyncio.to_thread(os.waitid, os.P_PID, containerd.pid, os.WSTOPPED)
-            with pytest.raises(UnavailableError, match="does not answer: Deadline Exceeded"):
-                await runtime.version()
+            await asyncio.gather(waits_for_its_deadline(runtime), waits_for_its_deadline(late))
         finally:
             os.kill(containerd.pid, signal.SIGCONT)
         await runtime.version()
+        await late.version()
 
 
 async def reboot(world: World) -> None:

@@ -107,8 +107,8 @@ class CriRuntime:
     async def __aenter__(self) -> "CriRuntime":
         options = [
             ("grpc.max_receive_message_length", 16 << 20),
+            # Leave min_reconnect_backoff_ms at its 20 s: it is the time that a handshake may take.
             ("grpc.initial_reconnect_backoff_ms", 100),
-            ("grpc.min_reconnect_backoff_ms", 100),
             ("grpc.max_reconnect_backoff_ms", 1000),
             ("grpc.use_local_subchannel_pool", 1),
             NO_RETRIES,
