@@ -186,7 +186,7 @@ class Cable(socketserver.ThreadingTCPServer):
     Attributes:
         plugged: Without it, connections end.
         dropping: Data towards `port` is lost. That ends with `reset`, as it would in TCP.
-        holding: Data towards `port` waits.
+        holding: Data towards `port` waits, except a TLS hello: connecting has a short time limit.
         swallowed: How many bytes were lost.
     """
 
@@ -212,6 +212,7 @@ class Cable(socketserver.ThreadingTCPServer):
 
     def finish_request(self, request: Any, client_address: Any) -> None:
         resets = self._resets
+        has_greeted = False
         with suppress(OSError), socket.create_connection(("127.0.0.1", self.port)) as far:
             while self.plugged and resets == self._resets:
                 for end in select.select([request, far], [], [], 0.05)[0]:
@@ -222,7 +223,9 @@ class Cable(socketserver.ThreadingTCPServer):
                     elif self.dropping or resets != self._resets:
                         self.swallowed += len(data)
                     else:
-                        until(lambda: not self.holding, "the end of the hold")
+                        if has_greeted:
+                            until(lambda: not self.holding, "the end of the hold")
+                        has_greeted = True
                         far.sendall(data)
 
 
