@@ -31,8 +31,7 @@ async def reset_master(experiment: Experiment) -> None:
         await _check_catch_up(experiment, host, "the older copy", copy)
         restored = await aside(_restore_snapshot, layout, host, Path(scratch))
         try:
-            # `wherry restore` stops the API server too, and so its nodes go to the other masters.
-            await _replace_directory(experiment, host, "a restored snapshot", restored, "apiserver")
+            await _replace_directory(experiment, host, "a restored snapshot", restored)
             await _check_report(experiment, host)
             await check_changes(experiment, host)
         finally:
@@ -40,15 +39,13 @@ async def reset_master(experiment: Experiment) -> None:
             await _check_catch_up(experiment, host, "an empty directory", empty)
 
 
-async def _replace_directory(
-    experiment: Experiment, host: Host, what: str, new: Path, *other_processes: str
-) -> None:
+async def _replace_directory(experiment: Experiment, host: Host, what: str, new: Path) -> None:
     directory = stores.directory(experiment.layout, host)
-    await experiment.kill(host, "store", *other_processes)
+    await experiment.kill(host, "store")
     await aside(shutil.rmtree, directory)
     await aside(new.rename, directory)
     experiment.mark(Kind.FAULT, f"{host.name} gets {what}")
-    await experiment.start(host, "store", *other_processes)
+    await experiment.start(host, "store")
 
 
 async def _check_catch_up(experiment: Experiment, host: Host, what: str, new: Path) -> None:
